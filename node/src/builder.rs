@@ -39,7 +39,8 @@ const IDLE_MIN: Duration = Duration::from_secs(1);
 
 /// Configures a node. [`start`](Self::start) starts it.
 ///
-/// Only a [token](Self::from_token) or an [identity directory](Self::new) is required. A new node without [seeds](Self::seed) begins a cluster of its own.
+/// Only a [token](Self::from_token) or an [identity directory](Self::new) is required, and in [development](Self::dev) not even
+/// that. A new node without [seeds](Self::seed) begins a cluster of its own.
 ///
 /// ```no_run
 /// use swimring::{Builder, Preset};
@@ -86,6 +87,35 @@ impl Builder {
     /// minute, so the CA can be replaced without a restart.
     pub fn from_token_file(path: impl Into<PathBuf>) -> Self {
         Self::with_identity(IdentitySource::TokenFile(path.into()))
+    }
+
+    /// A node for development, which forms a cluster with the other instances of this program that the same user runs
+    /// in the same project. [`from_env`](Self::from_env) does the same with `SWIMRING_DEV=1`.
+    ///
+    /// The node listens on free ports of the loopback interface, and takes the first free name of `n1`, `n2` and so on.
+    /// The secret for mutual TLS is created on first use, in a private directory. [`start`](Self::start) fails if the node
+    /// has a seed or an address beyond loopback. `docs/development.md` has the details.
+    ///
+    /// ```no_run
+    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+    /// let node = swimring::Builder::dev().start().await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn dev() -> Self {
+        Self::for_development(None)
+    }
+
+    /// Like [`dev`](Self::dev), in the user's development cluster with this name, which any program and project may join.
+    pub fn dev_cluster(cluster: Name) -> Self {
+        Self::for_development(Some(cluster))
+    }
+
+    fn for_development(cluster: Option<Name>) -> Self {
+        let builder = Self::with_identity(IdentitySource::Development(cluster));
+        #[cfg(feature = "admin")]
+        let builder = builder.admin();
+        builder
     }
 
     fn with_identity(identity: IdentitySource) -> Self {
@@ -371,6 +401,10 @@ impl Builder {
         };
         self.host.check()?;
         self.values.check(&self.host.limits, self.host.majority.is_some())?;
+        if self.host.is_for_development() && self.host.state.is_none() {
+            // Saved values need the votes in the state directories, and the default ones last for one session only.
+            self.host.state = self.values.save_directory();
+        }
         let mut prepared = self.host.prepare().await?;
         self.values.prepare(&mut prepared).await?;
         #[cfg(feature = "runtime")]

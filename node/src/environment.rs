@@ -37,9 +37,10 @@ impl InvalidEnvironment {
     }
 
     fn without_identity(unused: &[UnusedVariable]) -> Self {
-        let missing = "a node needs SWIMRING_TOKEN, SWIMRING_TOKEN_FILE or SWIMRING_IDENTITY: create a cluster with \
-                       `swimring certs ca --cluster NAME --out DIR`, and set SWIMRING_TOKEN to what \
-                       `swimring certs token --ca DIR` prints";
+        let missing = "a node needs SWIMRING_TOKEN, SWIMRING_TOKEN_FILE or SWIMRING_IDENTITY.\n\
+                       To try it on this machine, set SWIMRING_DEV=1 instead.\n\
+                       For production, create a cluster with `swimring certs ca --cluster NAME --out DIR`, and set \
+                       SWIMRING_TOKEN to what `swimring certs token --ca DIR` prints.";
         let mut lines = vec![missing.to_owned()];
         lines.extend(unused.iter().map(ToString::to_string));
         Self(lines.join("\n"))
@@ -58,7 +59,8 @@ impl Builder {
     /// counts as unset. Methods that are called afterwards override the variables; [`seed`](Self::seed) and [`tag`](Self::tag) add to them.
     ///
     /// One of `SWIMRING_TOKEN_FILE`, `SWIMRING_TOKEN` and `SWIMRING_IDENTITY` is required, and the first that is set
-    /// counts. `docs/options.md` lists the variables for the node, its addresses, its cluster and its store, which
+    /// counts. On your own machine, `SWIMRING_DEV=1` takes their place: see [`dev`](Self::dev).
+    /// `docs/options.md` lists the variables for the node, its addresses, its cluster and its store, which
     /// [`store`](Self::store) replaces. `SWIMRING_ADMIN` needs the feature `admin`, and `SWIMRING_COPIES` `runtime`.
     ///
     /// Misspelt variables, and those that only a standalone node reads, cause a warning in the log and in `swimring events`.
@@ -100,6 +102,7 @@ impl Variables {
         let warnings = given.interpret(&Machine::this()).map_err(InvalidEnvironment::of_value)?;
         let options = NodeOptions::parse(&given).map_err(InvalidEnvironment::of_value)?;
         let eviction = options.eviction.choice(Eviction::ALL).map_err(InvalidEnvironment::of_value)?;
+        options.check_credentials().map_err(|problem| InvalidEnvironment(problem.to_string()))?;
         let identity = options.identity_source(&given).ok_or_else(|| InvalidEnvironment::without_identity(&unused))?;
         let identity = identity.map_err(|problem| InvalidEnvironment::of(TOKEN, problem))?;
 
@@ -111,10 +114,12 @@ impl Variables {
             builder.admin.expect = options.expect;
             if let Some(address) = options.admin.optional(str::parse).map_err(InvalidEnvironment::of_value)? {
                 builder = builder.admin_at(address);
+            } else if options.dev {
+                builder = builder.admin();
             }
         }
         self.warn(&builder, &unused);
-        for warning in warnings.into_iter().chain(options.warning()) {
+        for warning in warnings.into_iter().chain(options.warnings()) {
             log_event!(builder.host.log, WARN, "{warning}");
         }
         builder.environment = Some(Deferred {

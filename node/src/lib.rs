@@ -6,8 +6,8 @@
 //! - **Handle or forward:** any node accepts a request. It handles the request if it owns the key, and otherwise
 //!   forwards it to the owner.
 //!
-//! Each of your servers starts a node and registers its services. With only `SWIMRING_TOKEN`, from
-//! `swimring certs token`, it is a cluster of one. [`Builder::from_env`] lists the variables that join it to others.
+//! Each of your servers starts a node and registers its services. With `SWIMRING_DEV=1`, the instances on your machine
+//! [form a cluster](Builder::dev). [`Builder::from_env`] lists the variables for production.
 //!
 //! ```no_run
 //! use swimring::{Builder, CallRequest, Request, handler};

@@ -120,7 +120,8 @@ const OUTSIDE: [&str; 12] = [
 ];
 
 /// Files of the node that may use the operating system, and why.
-const MAY_USE_IT: [(&str, &str); 20] = [
+const MAY_USE_IT: [(&str, &str); 21] = [
+    ("development/registry.rs", "how real processes on one machine find each other"),
     ("options/advertise.rs", "an option of a real process"),
     ("options/seed_file.rs", "an option of a real process"),
     ("options/text_file.rs", "an option of a real process"),

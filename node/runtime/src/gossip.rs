@@ -76,6 +76,9 @@ const WARN_AGAIN_EVERY: Duration = Duration::from_secs(600);
 /// How often the contacts are stored.
 const STORE_EVERY: Duration = Duration::from_secs(10);
 
+/// The liveness lease of a node that outlasts pauses. It covers a laptop that sleeps during a holiday.
+const BREAKPOINT_MAX: Duration = Duration::from_secs(30 * 86_400);
+
 /// What the driver has to handle.
 pub(crate) enum Input {
     Message(ConnId, Vec<u8>),
@@ -127,6 +130,8 @@ pub(crate) struct GossipStart {
     pub(crate) relay: Arc<Relay>,
     /// `None` without the majority rule.
     pub(crate) majority: Option<Arc<MajorityState>>,
+    /// True in the development mode.
+    pub(crate) expects_breakpoints: bool,
 }
 
 /// Starts the gossip thread. It must be called within the runtime of the data plane.
@@ -187,6 +192,7 @@ pub(crate) fn start(start: GossipStart) -> io::Result<(Gossip, ToDial)> {
         dial_for_calls,
         relay: start.relay,
         majority: start.majority,
+        expects_breakpoints: start.expects_breakpoints,
         followed: Followed::default(),
         watchdog,
         warned: HashMap::new(),
@@ -241,6 +247,7 @@ struct Driver {
     dial_for_calls: mpsc::Sender<(Peer, SocketAddr)>,
     relay: Arc<Relay>,
     majority: Option<Arc<MajorityState>>,
+    expects_breakpoints: bool,
     followed: Followed,
     watchdog: Watchdog,
     /// The failures that were logged, by target. Cleared regularly.
@@ -455,10 +462,17 @@ impl Driver {
         // Until the view after the pause is published, calls would use the old one.
         self.is_view_outdated &= self.behind.load(Ordering::Acquire) > 0;
         let is_confirmed = membership.is_confirmed() && !self.is_view_outdated && self.control.may_serve();
-        let confirmed_for = is_confirmed.then(|| membership.stall_limit().min(majority_for));
+        let pause_max = if self.outlasts_pauses() { BREAKPOINT_MAX } else { membership.stall_limit() };
+        let confirmed_for = is_confirmed.then(|| pause_max.min(majority_for));
         self.lease.renew(now, confirmed_for);
         self.renew_at = now + renew_after(confirmed_for);
         self.publish();
+    }
+
+    /// Whether this is the only node of a development cluster. No member can take over while it is paused, and a new
+    /// node waits for it, so its tasks may continue afterwards.
+    fn outlasts_pauses(&self) -> bool {
+        self.expects_breakpoints && self.control.membership().roster().present_count() == 1
     }
 
     /// Handles pending events. Returns false if there were none.

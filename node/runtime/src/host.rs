@@ -26,6 +26,7 @@ pub use self::validation::check_syncing;
 use crate::arcs::ArcEvents;
 pub use crate::calls::CALL_TIMEOUT_MAX;
 use crate::calls::{CallResponse, Calls};
+use crate::development::Registry;
 pub use crate::gossip::NameLost;
 use crate::gossip::{ControlRequest, Gossip, Input};
 use crate::keeper::Keeper;
@@ -39,6 +40,7 @@ use crate::work::Work;
 mod address;
 mod call_request;
 mod departures;
+mod development;
 mod discovery;
 mod fan_out;
 mod fences;
@@ -73,6 +75,8 @@ struct Parts {
     work: Work,
     renewal: Renewal,
     state_directory: PathBuf,
+    /// `None` outside the development mode.
+    registry: Option<Registry>,
     /// Recent warnings of this node, for the reports that other members ask for.
     journal: Journal,
     reporters: Reporters,

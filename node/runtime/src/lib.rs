@@ -15,6 +15,9 @@ pub mod bodies;
 #[expect(missing_docs, reason = "only the packages of Swimring use it")]
 #[cfg(unix)]
 pub mod calls;
+#[doc(hidden)]
+#[cfg(unix)]
+pub mod development;
 #[cfg(unix)]
 mod gossip;
 #[expect(missing_docs, reason = "`swimring::Swimring` and `swimring::Builder` document its methods and settings")]

@@ -1,12 +1,15 @@
 //! Finds the admin endpoint of the node on this machine, if the user names none.
 
+mod development;
+
 use std::collections::BTreeSet;
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use swimring::server::admin::AdminAddress;
 use swimring_runtime::transport::socket_directory::{SocketDirectory, has_default_name};
 
+use self::development::Clusters;
 use super::{AdminArgs, Failure, WRONG_USAGE};
 
 /// Where services have their sockets, each in a directory that root has made for it.
@@ -15,31 +18,63 @@ const SERVICE_DIRECTORIES: [&str; 3] = ["/run", "/var/run", "/var/lib"];
 const SOCKETS: &str = "/proc/net/unix";
 
 impl AdminArgs {
-    /// The admin endpoint that the user has named, or that of the only node that this user runs here.
+    /// Like [`own_address`](Self::own_address). A shell that is in no project also reaches the only development cluster.
     pub(super) fn address(&self) -> Result<AdminAddress, Failure> {
-        let none = "no node of this user was found on this machine: name its admin endpoint with --admin";
-        self.find_address()?.ok_or_else(|| Failure(WRONG_USAGE, none.into()))
+        let clusters = Clusters::find();
+        if let Some(address) = self.find_among(&clusters)? {
+            return Ok(address);
+        }
+        let cluster = clusters.only().ok_or_else(|| clusters.none_found())?;
+        errln!("swimring: using the development cluster {}", cluster.name);
+        cluster.any_socket().map(AdminAddress::Socket)
     }
 
-    /// `None` if no node runs here.
-    pub(super) fn find_address(&self) -> Result<Option<AdminAddress>, Failure> {
-        if let Some(address) = &self.admin {
-            return Ok(Some(address.clone()));
-        }
-        let user = rustix::process::geteuid().as_raw();
-        let (mut found, others): (Vec<_>, Vec<_>) = sockets().into_iter().partition(|path| is_trusted(path, user));
-        let list = |paths: &[PathBuf]| {
-            let lines: Vec<String> = paths.iter().map(|path| format!("  --admin {}", path.display())).collect();
-            lines.join("\n")
-        };
-        let text = match found.len() {
-            1 => return Ok(Some(AdminAddress::Socket(found.remove(0)))),
-            0 if others.is_empty() => return Ok(None),
-            0 => format!("only nodes of other users were found. If you trust them, choose one:\n{}", list(&others)),
-            count => format!("{count} nodes run here, so choose one:\n{}", list(&found)),
-        };
-        Err(Failure(WRONG_USAGE, text))
+    /// The admin endpoint that the user has named, one of this project's development cluster, or that of the only other
+    /// node that this user runs here.
+    pub(super) fn own_address(&self) -> Result<AdminAddress, Failure> {
+        let clusters = Clusters::find();
+        self.find_among(&clusters)?.ok_or_else(|| clusters.none_found())
     }
+
+    /// `None` if no such node runs.
+    pub(super) fn find_address(&self) -> Result<Option<AdminAddress>, Failure> {
+        self.find_among(&Clusters::find())
+    }
+
+    fn find_among(&self, clusters: &Clusters) -> Result<Option<AdminAddress>, Failure> {
+        if let Some(address) = &self.admin {
+            return Ok(Some(named_node(address, clusters).unwrap_or_else(|| address.clone())));
+        }
+        match clusters.own()? {
+            Some(cluster) => Ok(Some(AdminAddress::Socket(cluster.any_socket()?))),
+            None if clusters.is_one_named() => Ok(None),
+            None => only_of(sockets().into_iter().filter(|path| !clusters.has_socket(path))),
+        }
+    }
+}
+
+/// The endpoint of a development node, if `address` is its name.
+fn named_node(address: &AdminAddress, clusters: &Clusters) -> Option<AdminAddress> {
+    let AdminAddress::Socket(name) = address else { return None };
+    let is_socket = name.metadata().is_ok_and(|file| file.file_type().is_socket());
+    let cluster = clusters.own().ok()?.or_else(|| clusters.only())?;
+    cluster.socket_of(name).filter(|_| !is_socket).map(AdminAddress::Socket)
+}
+
+fn only_of(sockets: impl Iterator<Item = PathBuf>) -> Result<Option<AdminAddress>, Failure> {
+    let user = rustix::process::geteuid().as_raw();
+    let (mut found, others): (Vec<_>, Vec<_>) = sockets.partition(|path| is_trusted(path, user));
+    let list = |paths: &[PathBuf]| {
+        let lines: Vec<String> = paths.iter().map(|path| format!("  --admin {}", path.display())).collect();
+        lines.join("\n")
+    };
+    let text = match found.len() {
+        1 => return Ok(Some(AdminAddress::Socket(found.remove(0)))),
+        0 if others.is_empty() => return Ok(None),
+        0 => format!("only nodes of other users were found. If you trust them, choose one:\n{}", list(&others)),
+        count => format!("{count} nodes run here, so choose one:\n{}", list(&found)),
+    };
+    Err(Failure(WRONG_USAGE, text))
 }
 
 /// The sockets with the names that nodes choose by themselves, and that this user may use.

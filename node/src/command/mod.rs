@@ -18,10 +18,12 @@ macro_rules! errln {
 
 mod admin;
 mod certs;
+mod child_node;
 mod client;
 mod cluster;
 mod config;
 mod demo;
+mod dev;
 mod effects;
 mod environment;
 mod jobs;
@@ -29,6 +31,7 @@ mod local_node;
 mod maps;
 mod node;
 mod run;
+mod screen;
 mod transfer;
 mod value_parsers;
 
@@ -187,11 +190,13 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Command {
+    /// Run a cluster for development on this machine, until Ctrl-C; it needs no setup, and takes the options of `node`
+    Dev(dev::DevArgs),
     /// Create and inspect certificates for a cluster and its nodes
     #[command(subcommand)]
     Certs(Certs),
     /// Run a node with the built-in key-value service
-    Node(Box<node::NodeArgs>),
+    Node(node::NodeFlags),
     /// Run a command on one machine of the cluster: one process for each shard, or on a schedule
     Run(run::RunArgs),
     /// List the last and next runs of all jobs; start one now, or forget one
@@ -371,8 +376,8 @@ enum Command {
 /// The options of commands that ask a running node.
 #[derive(Args)]
 struct AdminArgs {
-    /// Admin endpoint of the node: the path of its Unix socket, or 127.0.0.1:PORT; by default, that of the only node on this
-    /// machine
+    /// Admin endpoint of the node: the path of its Unix socket, 127.0.0.1:PORT, or the name of a development node; by
+    /// default, a node of this project's development cluster, or the only node on this machine
     #[arg(long, env = "SWIMRING_ADMIN", value_parser = admin_address)]
     admin: Option<AdminAddress>,
     /// File with the token of the admin endpoint; needed for 127.0.0.1:PORT only
@@ -414,8 +419,9 @@ pub(crate) fn main() -> ExitCode {
 
 fn run(command: Command, unused: &[UnusedVariable]) -> Result<ExitCode, Failure> {
     let code = match command {
-        // These two succeed even if their output cannot be written.
-        Command::Node(args) => return node::run(*args, unused),
+        // These succeed even if their output cannot be written.
+        Command::Node(flags) => return node::run(flags, unused),
+        Command::Dev(args) => return dev::run(args),
         Command::Config(Config::Check { file }) => return config::check_file(&file),
 
         Command::Certs(command) => certs::run(&command).map(|()| ExitCode::SUCCESS).map_err(Failure::with(REFUSED)),

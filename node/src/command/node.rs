@@ -38,9 +38,10 @@ use swimring_runtime::transport::identity_source::IdentitySource;
 use swimring_values::node::Values;
 use swimring_values::store::options::store;
 use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio_util::sync::CancellationToken;
 use tracing_appender::non_blocking::ErrorCounter;
 
-pub(super) use self::args::{NodeArgs, explain, given_by_environment};
+pub(super) use self::args::{NodeArgs, NodeFlags, explain, given_by_environment};
 pub(super) use self::dry_run::dry_run;
 use self::listeners::{ClientServers, Listeners, RunningNode};
 use self::logging::Logging;
@@ -59,7 +60,14 @@ const REPORT_EVERY: Duration = Duration::from_secs(2);
 const TERMINAL_EVERY: Duration = Duration::from_secs(5);
 
 /// `unused`: environment variables that were probably meant for this node, but have no effect.
-pub(super) fn run(args: NodeArgs, unused: &[UnusedVariable]) -> Result<ExitCode, Failure> {
+pub(super) fn run(flags: NodeFlags, unused: &[UnusedVariable]) -> Result<ExitCode, Failure> {
+    let args = NodeArgs::of(flags).map_err(|problem| {
+        // There is no log yet, and a misspelt variable may be the cause.
+        for unused in unused {
+            errln!("swimring: {unused}");
+        }
+        Failure(WRONG_USAGE, problem)
+    })?;
     let passed = PassedListeners::take().map_err(Failure::with(REFUSED))?;
     let (logging, log_writer) = logging::install(&args);
     for unused in unused {
@@ -116,6 +124,10 @@ async fn serve(
     // With a handler for SIGXFSZ, a write above the file size limit fails instead of ending the process.
     let _too_large =
         signal(SignalKind::from_raw(rustix::process::Signal::XFSZ.as_raw())).map_err(Failure::with(INTERNAL_ERROR))?;
+    let parent_ended = CancellationToken::new();
+    if args.options.until_stdin_closes {
+        watch_parent(parent_ended.clone()).map_err(Failure::with(INTERNAL_ERROR))?;
+    }
     let render = install_metrics(logging.dropped).map_err(Failure::with(INTERNAL_ERROR))?;
     let passed = passed.assign(&listeners::services(&args)).map_err(|problem| Failure(WRONG_USAGE, problem))?;
     validation::check(&args, &listeners::services_with(&args, &passed)).map_err(Failure::with(WRONG_USAGE))?;
@@ -144,7 +156,7 @@ async fn serve(
         () = end_signals.received(1) => return Ok(()),
     };
     let door = (listeners.has_front() || args.front.app.is_some()).then(|| front.start(&node));
-    if !args.options.has_seeds() {
+    if !args.options.has_seeds() && !args.options.dev {
         alone::warn_if_unintended(&EventLog::default(), args.options.expect, unused);
     }
     if let Some(host) = args.options.advertise.clone() {
@@ -167,13 +179,17 @@ async fn serve(
         () = end_signals.received(1) => 1,
         () = wait_for_hangup(node, hangups, identity.noun()) => 1,
         () = departure.wanted.cancelled() => 2,
-        () = stdin_closed(args.options.until_stdin_closes) => {
+        () = parent_ended.cancelled() => {
             node.close().await;
             return Ok(());
         }
     };
     tokio::select! {
         left = leave(&running, &args) => left,
+        () = parent_ended.cancelled() => {
+            node.close().await;
+            Ok(())
+        }
         () = end_signals.received(signals_left) => Err(Failure(PROBLEM_FOUND, "a second signal ended the node before it had left the cluster".into())),
     }
 }
@@ -341,15 +357,16 @@ fn install_metrics(dropped: ErrorCounter) -> anyhow::Result<Arc<Render>> {
     }))
 }
 
-async fn stdin_closed(watch: bool) {
-    if !watch {
-        return std::future::pending().await;
-    }
+/// Cancels `ended` when standard input closes, which the parent holds open.
+fn watch_parent(ended: CancellationToken) -> std::io::Result<()> {
+    // A paused node has to continue to notice that. All systems continue a process group that becomes orphaned, but
+    // it does not become one if the first process of a container adopts it.
+    #[cfg(target_os = "linux")]
+    rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::CONT))?;
     // Use a plain thread: the runtime would wait for a blocking read that never ends.
-    let (closed, wait) = tokio::sync::oneshot::channel();
-    std::thread::spawn(move || {
-        let _ = std::io::copy(&mut std::io::stdin(), &mut std::io::sink());
-        let _ = closed.send(());
-    });
-    let _ = wait.await;
+    std::thread::Builder::new().spawn(move || {
+        _ = std::io::copy(&mut std::io::stdin(), &mut std::io::sink());
+        ended.cancel();
+    })?;
+    Ok(())
 }

@@ -216,6 +216,7 @@ impl Admin {
     pub fn serve(self, listener: AdminListener, token_file: &Path) -> io::Result<AdminAddress> {
         match listener {
             AdminListener::Socket(listener, path) => {
+                self.node.host.register_admin_socket(&path)?;
                 self.spawn_server(listener, |router| router);
                 Ok(AdminAddress::Socket(path))
             }

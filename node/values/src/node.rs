@@ -1,5 +1,6 @@
 //! Makes values a part of a node: their settings, their services, and what the maps of one node share.
 
+use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
 use swimring_forwarder::Limits;
@@ -38,6 +39,10 @@ impl ValuesSetup {
         if is_too_short { Err(StartError::BodiesForStore(limits.body_bytes_max)) } else { Ok(()) }
     }
 
+    pub fn save_directory(&self) -> Option<PathBuf> {
+        self.store.as_ref()?.save_directory()
+    }
+
     /// Adds the services of values, and reads the saved files. A node that saves takes no keys until it has loaded them.
     pub async fn prepare(&mut self, node: &mut Prepared) -> Result<(), StartError> {
         // A node without a store has to say so to other stores.
@@ -51,6 +56,10 @@ impl ValuesSetup {
         node.add_service(inspect::SERVICE, inspect::service(store.clone()));
         node.add_stream_service(watching::SERVICE, watching::service(store.clone()));
 
+        // Development nodes are all started with the same settings.
+        if let Some(shared) = self.save_directory().filter(|_| node.is_for_development()) {
+            store.save_in(shared.join(node.name().as_str()));
+        }
         self.loaded = store.read_files(Arc::clone(node.system()), node.name().to_string(), node.hasher()).await?;
         if let Some(loaded) = &self.loaded {
             node.withhold_keys(loaded.has_files());

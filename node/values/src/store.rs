@@ -191,8 +191,7 @@ impl Store {
     /// The node then takes no keys until the nodes with the other saved values are there.
     #[must_use]
     pub fn saved_in(self, directory: impl Into<PathBuf>) -> Self {
-        let directory = directory.into();
-        self.settings().saving = Some(Arc::new(Saving::new(std::path::absolute(&directory).unwrap_or(directory))));
+        self.save_in(directory.into());
         self
     }
 
@@ -203,6 +202,14 @@ impl Store {
     pub fn synced(self) -> Self {
         self.settings().syncs = true;
         self
+    }
+
+    pub(crate) fn save_in(&self, directory: PathBuf) {
+        self.settings().saving = Some(Arc::new(Saving::new(std::path::absolute(&directory).unwrap_or(directory))));
+    }
+
+    pub(crate) fn save_directory(&self) -> Option<PathBuf> {
+        Some(self.saving()?.directory.clone())
     }
 
     pub(crate) fn saves(&self) -> bool {

@@ -58,6 +58,9 @@ impl Driver {
                     "no seed has let this node in; trying again"
                 );
             }
+            Event::Stalled { stall } if self.outlasts_pauses() => {
+                tracing::info!(stall_ms = stall.as_millis() as u64, "this process was paused, and continues")
+            }
             Event::Stalled { stall } => {
                 self.is_view_outdated = true;
                 log_event!(

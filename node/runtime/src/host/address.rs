@@ -1,17 +1,16 @@
 //! The address that a node advertises: it finds one on the route to its seeds, and changes it on request, or because the machine got
 //! another one (from DHCP, say).
 
-use std::io::{self, Write};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use tokio::sync::oneshot;
-use tracing::subscriber::NoSubscriber;
 
 use super::seeds::Seeds;
 use super::{Host, StartError};
 use crate::gossip::ControlRequest;
 use crate::log_event;
+use crate::telemetry::event_log::tell_user;
 use crate::transport::families::reaches;
 use crate::transport::system::System;
 
@@ -81,12 +80,7 @@ fn why_no_route(seeds: &Seeds) -> String {
 fn announce_wait(why: &str) {
     let seconds = ROUTE_TIMEOUT.as_secs();
     let text = format!("waiting for up to {seconds} s until the seeds show which address to advertise ({why})");
-    if tracing::dispatcher::get_default(|subscriber| subscriber.is::<NoSubscriber>()) {
-        // Unlike `eprintln!`, this does not panic if standard error is closed.
-        _ = writeln!(io::stderr(), "swimring: {text}");
-    } else {
-        tracing::info!("{text}");
-    }
+    tell_user(&text);
 }
 
 /// Chooses among the local addresses on the routes to the seeds. A machine may resolve its own name to a loopback address, so such an

@@ -18,12 +18,14 @@ use swimring_ring::{ARCS_LOG2_MAX, ARCS_LOG2_MIN, Hashing, KeyHasher, Placement}
 
 use super::address::{address_towards_seeds, follow_address};
 use super::departures::follow_departures;
+use super::development::follow_registry;
 use super::discovery::discover;
 use super::renewal::{Renewal, keep_identity};
 use super::seeds::{Discover, Seeds};
 use super::{Host, Parts, StartError, report};
 use crate::calls::long_streams::{LongStreams, StreamService};
 use crate::calls::{Calls, CallsStart, Connections, Readiness, Routing};
+use crate::development::{self, ANY_PORT, Addresses, Registry};
 use crate::gossip::{self, GossipStart};
 use crate::log_event;
 use crate::majority::MajorityState;
@@ -85,6 +87,8 @@ pub struct Prepared {
     state: State,
     state_directory: PathBuf,
     seeds: Seeds,
+    /// `None` outside the development mode.
+    entry: Option<development::Entry>,
     gossip_socket: Socket,
     calls_socket: Socket,
     withholds_keys: bool,
@@ -94,11 +98,15 @@ pub struct Prepared {
 impl HostSettings {
     pub fn new(identity: IdentitySource) -> Self {
         let journal = Journal::default();
+        let listen = match identity {
+            IdentitySource::Development(_) => ANY_PORT,
+            _ => SocketAddr::from(([127, 0, 0, 1], 7_946)),
+        };
         Self {
             identity,
             name: None,
             state: None,
-            listen: SocketAddr::from(([127, 0, 0, 1], 7_946)),
+            listen,
             listen_calls: None,
             advertise: None,
             advertise_ports: None,
@@ -128,6 +136,7 @@ impl HostSettings {
     pub async fn prepare(mut self) -> Result<Prepared, StartError> {
         metrics::describe();
         self.warn_if_unreachable();
+        let arrival = self.arrive().await?;
         let identity = self.load_identity()?;
         if self.majority.is_some() {
             self.membership.suspicion_floor = self.membership.suspicion_floor.max(LEASE);
@@ -137,7 +146,12 @@ impl HostSettings {
             return Err(StartError::Arcs(self.placement.arcs_log2));
         }
         let tls = Tls::new(&identity, self.idle, Clock::new(Arc::clone(&self.system)))?;
-        let (gossip_socket, calls_socket) = self.bind()?;
+        let (gossip_socket, calls_socket) = match arrival.as_ref().and_then(|arrival| self.bind_again(arrival)) {
+            Some(sockets) => sockets,
+            None => self.bind()?,
+        };
+        let bound = Addresses { gossip: gossip_socket.local_addr(), calls: calls_socket.local_addr() };
+        let entry = arrival.map(|arrival| arrival.enter(bound)).transpose()?;
         let [gossip_port, calls_port] =
             self.advertise_ports.unwrap_or([gossip_socket.local_addr().port(), calls_socket.local_addr().port()]);
         let mut seeds = Seeds::new(
@@ -168,6 +182,7 @@ impl HostSettings {
             state,
             state_directory,
             seeds,
+            entry,
             gossip_socket,
             calls_socket,
             withholds_keys: false,
@@ -177,7 +192,7 @@ impl HostSettings {
 
     /// Reads the credentials as a start does.
     pub fn check_identity(&self) -> Result<(), StartError> {
-        self.load_identity().map(drop)
+        if self.is_for_development() { Ok(()) } else { self.load_identity().map(drop) }
     }
 
     fn load_identity(&self) -> Result<Identity, StartError> {
@@ -257,6 +272,10 @@ impl Prepared {
         &self.identity.name
     }
 
+    pub fn is_for_development(&self) -> bool {
+        self.entry.is_some()
+    }
+
     pub fn hasher(&self) -> KeyHasher {
         self.hasher
     }
@@ -288,7 +307,9 @@ impl Prepared {
         self.add_service(work::jobs::SERVICE, work.jobs.service(Clock::new(Arc::clone(self.system()))));
         let local = self.gossip_socket.local_addr();
         let remembered = self.state.members();
-        let (parts, seeds) = self.assemble(work.clone())?;
+        let entry = self.entry.take();
+        let registry = entry.as_ref().map(|entry| entry.registry.clone());
+        let (parts, seeds) = self.assemble(work.clone(), registry)?;
         let host = Host(Arc::new(parts));
         answering.set(Arc::downgrade(&host.0)).expect("it is set once");
 
@@ -300,12 +321,15 @@ impl Prepared {
         if local.ip().is_unspecified() {
             tokio::spawn(follow_address(host.clone()));
         }
-        tokio::spawn(discover(host, seeds, remembered));
+        match entry {
+            Some(entry) => tokio::spawn(follow_registry(host, entry)),
+            None => tokio::spawn(discover(host, seeds, remembered)),
+        };
         Ok(started)
     }
 
     /// Also returns the seeds, which the node needs to join.
-    fn assemble(self, work: Work) -> Result<(Parts, Seeds), StartError> {
+    fn assemble(self, work: Work, registry: Option<Registry>) -> Result<(Parts, Seeds), StartError> {
         let Self {
             settings,
             identity,
@@ -316,6 +340,7 @@ impl Prepared {
             state,
             state_directory,
             seeds,
+            entry: _,
             gossip_socket,
             calls_socket,
             withholds_keys,
@@ -364,6 +389,7 @@ impl Prepared {
             placement: settings.placement,
             relay: Arc::clone(&relay),
             majority: majority.clone(),
+            expects_breakpoints: registry.is_some(),
         })?;
         let rng = Rng::new(system.seed());
         let port = Port::open(Class::Calls, calls_socket, &system, tls.clone(), keys(Class::Calls), Some(relay))?;
@@ -390,6 +416,7 @@ impl Prepared {
             secret: identity.secret,
             renewal: Renewal::new(settings.identity, identity, tls, calls.clock.clone()),
             state_directory,
+            registry,
             journal: settings.journal,
             reporters: report::Reporters::default(),
             started: calls.clock.now(),

@@ -137,6 +137,25 @@ pub enum StartError {
     /// The floor for fences is out of range.
     #[error(transparent)]
     Fence(#[from] super::FenceTooHigh),
+    /// A development node has a setting of a node in production.
+    #[error(
+        "the development mode is for this machine only, and cannot be combined with {setting}: remove that setting, or \
+         turn the mode off (--dev, SWIMRING_DEV, `Builder::dev`)"
+    )]
+    #[non_exhaustive]
+    NotForDevelopment {
+        /// The setting, in words.
+        setting: String,
+    },
+    /// The private directory of a development cluster cannot be used.
+    #[error("cannot use the development cluster in {path}: {source}; to reset the cluster, remove that directory")]
+    #[non_exhaustive]
+    DevelopmentDirectory {
+        /// The directory.
+        path: PathBuf,
+        /// The cause.
+        source: io::Error,
+    },
     /// The operating system refused something else.
     #[error(transparent)]
     Io(#[from] io::Error),

@@ -19,6 +19,9 @@ impl HostSettings {
         if self.limits.body_bytes_max > LinkLimits::default().bytes_max {
             return Err(StartError::Bodies(self.limits.body_bytes_max));
         }
+        if self.is_for_development() {
+            self.check_development()?;
+        }
         FenceTooHigh::check(self.fence_above)?;
         if let Some(seed) = self.seeds.iter().find(|seed| !is_seed(seed)) {
             return Err(StartError::Seed(seed.clone()));

@@ -8,7 +8,8 @@ use swimring_membership::Settings;
 use super::given::Given;
 use super::table::NodeOptions;
 use super::{advertise, seed_file};
-use crate::host::{HostSettings, check_syncing};
+use crate::development::refusal;
+use crate::host::{HostSettings, StartError, check_syncing};
 use crate::transport::certs::InvalidToken;
 use crate::transport::identity_source::IdentitySource;
 
@@ -19,6 +20,9 @@ impl NodeOptions {
     /// The identity from the strongest source. Within one source the last option below wins, because an image may set
     /// `SWIMRING_IDENTITY` for all its containers.
     pub fn identity_source(&self, given: &Given) -> Option<Result<IdentitySource, InvalidToken>> {
+        if self.dev {
+            return Some(Ok(IdentitySource::Development(self.dev_cluster.clone())));
+        }
         let strongest = ["identity", "token", "token_file"].into_iter().max_by_key(|id| given.setting(id).source)?;
         Some(match strongest {
             "identity" => Ok(IdentitySource::Directory(self.identity.clone()?)),
@@ -29,8 +33,11 @@ impl NodeOptions {
 
     /// Checks how the options fit together, by the rules of a node's start. Reads no file, and resolves no name.
     pub fn check(&self) -> Result<(), String> {
-        // No rule depends on which credentials a node has.
-        let mut host = self.host_settings(IdentitySource::Directory(PathBuf::new()));
+        self.check_credentials().map_err(|problem| problem.to_string())?;
+        // No further rule depends on which credentials a node has.
+        let identity =
+            if self.dev { IdentitySource::Development(None) } else { IdentitySource::Directory(PathBuf::new()) };
+        let mut host = self.host_settings(identity);
         let advertised = self.advertise.as_deref().map(advertise::host_and_port);
         let gossip_port = advertised.and_then(|(_, port)| port);
         host.advertise_ports = advertise::ports(gossip_port, self.advertise_calls, self.listen_calls)?;
@@ -40,6 +47,19 @@ impl NodeOptions {
         }
         host.check().map_err(|problem| problem.to_string())?;
         check_syncing(self.save_sync, self.save.is_some(), self.majority).map_err(|problem| problem.to_string())
+    }
+
+    /// A forgotten `SWIMRING_DEV` must not take a node out of its real cluster.
+    pub fn check_credentials(&self) -> Result<(), StartError> {
+        let credentials = [
+            ("--token-file, SWIMRING_TOKEN_FILE", self.token_file.is_some()),
+            ("--token, SWIMRING_TOKEN", self.token.is_some()),
+            ("--identity, SWIMRING_IDENTITY", self.identity.is_some()),
+        ];
+        match credentials.into_iter().find(|(_, is_given)| *is_given) {
+            Some((option, _)) if self.dev => Err(refusal(format!("the credentials of a cluster ({option})"))),
+            _ => Ok(()),
+        }
     }
 
     /// Whether this is a node in the container image that has no other way to find its address.
@@ -81,9 +101,16 @@ impl NodeOptions {
     }
 
     /// About options that are valid together, and probably a mistake.
-    pub fn warning(&self) -> Option<String> {
-        let text = "with --majority, set --expect to the number of nodes: otherwise a single new node is a majority of its own";
-        (self.majority && self.expect < 2).then(|| text.into())
+    pub fn warnings(&self) -> Vec<String> {
+        let mut warnings = Vec::new();
+        if self.majority && self.expect < 2 {
+            let text = "with --majority, set --expect to the number of nodes: otherwise a single new node is a majority of its own";
+            warnings.push(text.into());
+        }
+        if self.dev_cluster.is_some() && !self.dev {
+            warnings.push("--dev-cluster has no effect without --dev".into());
+        }
+        warnings
     }
 
     pub fn has_seeds(&self) -> bool {

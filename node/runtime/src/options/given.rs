@@ -93,7 +93,7 @@ impl Setting {
     /// See [`Given::interpret`].
     pub fn interpret(&mut self, machine: &Machine) -> Result<Vec<String>, InvalidValue> {
         let mut warnings = Vec::new();
-        if self.texts.len() > 1 && !matches!(self.row.form, Form::Repeated | Form::CommaSeparated) {
+        if self.texts.len() > 1 && !self.row.takes_several() {
             warnings.push(format!("{} takes one value, so only the first of the list counts", self.spelling()));
         }
         for text in std::mem::take(&mut self.texts) {
@@ -114,8 +114,12 @@ impl Setting {
         Ok(warnings)
     }
 
+    pub fn is_given(&self) -> bool {
+        self.source != Source::Default
+    }
+
     /// The name of the option as the user has written it.
-    fn spelling(&self) -> String {
+    pub fn spelling(&self) -> String {
         match self.source {
             Source::Variable => self.row.variable.unwrap_or_default().into(),
             Source::File => format!("the field {:?}", self.row.field.unwrap_or_default()),

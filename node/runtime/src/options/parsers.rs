@@ -29,7 +29,7 @@ pub fn password(text: &str) -> Result<String, &'static str> {
 
 /// Parses an address. Kubernetes writes IPv6 addresses without brackets, so `$(POD_IP):7946` has none.
 pub fn address(text: &str) -> Result<SocketAddr, String> {
-    let text = text.trim();
+    let text = bare(text);
     let without_brackets = || {
         let (ip, port) = text.rsplit_once(':')?;
         Some(SocketAddr::new(IpAddr::V6(ip.parse().ok()?), port.parse().ok()?))

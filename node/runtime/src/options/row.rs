@@ -68,6 +68,14 @@ impl Row {
         Self { id, flag, variable: Some(variable), field: Some(flag), help: help.trim(), ..Self::default() }
     }
 
+    pub fn takes_several(&self) -> bool {
+        matches!(self.form, Form::Repeated | Form::CommaSeparated)
+    }
+
+    pub fn is_address_to_listen_on(&self) -> bool {
+        self.value == "IP:PORT"
+    }
+
     /// Whether `Builder::from_env` reads the option.
     pub fn is_embedded(&self) -> bool {
         matches!(self.scope, Scope::AllNodes | Scope::Store)

@@ -15,6 +15,7 @@ use super::row::Kind::{Password, Path, SaveDirectory, Text};
 use super::row::Row;
 use super::row::Scope::{AllNodes, FrontDoor, Store};
 use super::seed_file;
+use crate::development::ANY_PORT;
 
 /// The names of `Eviction::ALL`, which a higher package defines.
 const EVICTIONS: [&str; 4] = ["noeviction", "allkeys-lru", "volatile-lru", "volatile-ttl"];
@@ -41,7 +42,11 @@ macro_rules! table {
 
         impl NodeOptions {
             pub fn parse(given: &Given) -> Result<Self, InvalidValue> {
-                Ok(Self { $($id: given.setting(stringify!($id)).$read($($parser)?)?,)+ })
+                let mut options = Self { $($id: given.setting(stringify!($id)).$read($($parser)?)?,)+ };
+                if options.dev && !given.setting("listen").is_given() {
+                    options.listen = ANY_PORT;
+                }
+                Ok(options)
             }
         }
     };
@@ -50,6 +55,12 @@ macro_rules! table {
 table! {
     /// TOML file with options as fields, such as `seed = ["a:7946", "b:7946"]`. Options and variables override it
     config: Option<PathBuf> = path() { value: "FILE", kind: Path, field: None }
+    /// Development mode: form a cluster with the other development nodes of this user, project and program, on
+    /// loopback. It needs no token, name, ports or seeds
+    dev: bool = one(switch) { form: Switch, default: "false", scope: AllNodes }
+    /// Name of the development cluster, so that several programs or projects share one; by default, it is derived from
+    /// the program and its project
+    dev_cluster: Option<Name> = optional(str::parse) { value: "NAME", scope: AllNodes }
     /// Name of the node. With a token, by default the host name. With --identity, the name that the certificate must be
     /// for
     name: Option<Name> = optional(str::parse) { value: "NAME", scope: AllNodes }
@@ -60,7 +71,7 @@ table! {
     token: Option<String> = optional(str::parse) { value: "TOKEN", is_secret: true, form: AnyText, scope: AllNodes }
     /// File with the token; read again every minute
     token_file: Option<PathBuf> = path() { value: "FILE", kind: Path, scope: AllNodes }
-    /// UDP address to listen on for gossip
+    /// UDP address to listen on for gossip; with --dev, by default a free port
     listen: SocketAddr = one(address) { value: "IP:PORT", default: "127.0.0.1:7946", scope: AllNodes }
     /// The default of --listen in the container image. Only the variable changes that default
     default_listen: Option<SocketAddr> = optional(address) { value: "IP:PORT", is_hidden: true, field: None }

@@ -1,9 +1,11 @@
 //! Writes a node's events both to the log and to its journal, so that `swimring events` needs no `tracing` subscriber.
 
 use std::fmt::{Display, Write};
+use std::io::{self, Write as _};
 
 use swimring_proto::report::Entry;
 use tracing::Level;
+use tracing::subscriber::NoSubscriber;
 
 use super::journal::Journal;
 
@@ -91,6 +93,16 @@ macro_rules! log_event {
         ::tracing::event!(::tracing::Level::$level, $($fields)+);
         $log.write(::tracing::Level::$level, |line| $crate::log_event!(@add line $($fields)+));
     }};
+}
+
+/// Logs what the user has to see even in a program without a log, which gets it on standard error.
+pub(crate) fn tell_user(text: &str) {
+    if tracing::dispatcher::get_default(|subscriber| subscriber.is::<NoSubscriber>()) {
+        // Unlike `eprintln!`, this does not panic if standard error is closed.
+        _ = writeln!(io::stderr(), "swimring: {text}");
+    } else {
+        tracing::info!("{text}");
+    }
 }
 
 #[cfg(test)]

@@ -23,6 +23,8 @@ pub enum IdentitySource {
     Token(Token),
     /// A file with a token.
     TokenFile(PathBuf),
+    /// The token of the development cluster with this name, or of this program's.
+    Development(Option<Name>),
 }
 
 /// What a source holds at one time.
@@ -41,6 +43,7 @@ impl IdentitySource {
             }
             Self::Token(token) => Ok(Credentials::Token(token.clone())),
             Self::TokenFile(path) => Ok(Credentials::Token(system.token(path)?)),
+            Self::Development(_) => unreachable!("a start replaces this with the token"),
         }
     }
 
@@ -48,7 +51,7 @@ impl IdentitySource {
     pub(crate) fn error_in(&self, file: &str, problem: String) -> IdentityError {
         match self {
             Self::Directory(directory) => content_error(&directory.join(file), problem),
-            Self::Token(_) => InvalidToken::cannot_sign(problem).into(),
+            Self::Token(_) | Self::Development(_) => InvalidToken::cannot_sign(problem).into(),
             Self::TokenFile(path) => content_error(path, format!("the new token cannot be used: its {file} {problem}")),
         }
     }
@@ -57,7 +60,7 @@ impl IdentitySource {
     pub fn noun(&self) -> &'static str {
         match self {
             Self::Directory(_) => "identity directory",
-            Self::Token(_) => "token",
+            Self::Token(_) | Self::Development(_) => "token",
             Self::TokenFile(_) => "token file",
         }
     }
@@ -67,6 +70,7 @@ impl Debug for IdentitySource {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self {
             Self::Token(token) => token.fmt(f),
+            Self::Development(cluster) => f.debug_tuple("Development").field(cluster).finish(),
             Self::Directory(path) | Self::TokenFile(path) => match refuse_token_as_path(path) {
                 Ok(()) => path.fmt(f),
                 Err(problem) => problem.fmt(f),

@@ -91,7 +91,7 @@ impl SocketDirectory {
 
     /// The user's sockets, also those of dead processes. A link stands for its socket if the real path is too long.
     pub fn list(&self) -> Vec<PathBuf> {
-        let private = self.candidates.iter().filter(|directory| self.check_private(directory).is_ok());
+        let private = self.candidates.iter().filter(|directory| check_private(directory, self.user).is_ok());
         let all = private.flat_map(|directory| entries(directory));
         let own = all.filter(|entry| fs::metadata(entry).is_ok_and(|socket| socket.uid() == self.user));
         own.map(|entry| fs::read_link(&entry).ok().filter(|socket| fits(socket)).unwrap_or(entry)).collect()
@@ -99,18 +99,18 @@ impl SocketDirectory {
 
     fn create(&self, directory: &Path) -> io::Result<()> {
         tolerate(io::ErrorKind::AlreadyExists, fs::DirBuilder::new().mode(0o700).create(directory))?;
-        self.check_private(directory)?;
+        check_private(directory, self.user)?;
         Ok(rustix::fs::access(directory, Access::WRITE_OK)?)
     }
+}
 
-    /// Another user may have created the directory first.
-    fn check_private(&self, directory: &Path) -> io::Result<()> {
-        let metadata = fs::symlink_metadata(directory)?;
-        if !metadata.is_dir() || metadata.uid() != self.user || metadata.mode() & 0o077 != 0 {
-            return Err(io::Error::other("it is not a directory of this user with mode 700"));
-        }
-        Ok(())
+/// Another user may have created the directory first.
+pub(crate) fn check_private(directory: &Path, user: u32) -> io::Result<()> {
+    let metadata = fs::symlink_metadata(directory)?;
+    if !metadata.is_dir() || metadata.uid() != user || metadata.mode() & 0o077 != 0 {
+        return Err(io::Error::other("it is not a directory of this user with mode 700"));
     }
+    Ok(())
 }
 
 fn entries(directory: &Path) -> impl Iterator<Item = PathBuf> {
@@ -119,7 +119,7 @@ fn entries(directory: &Path) -> impl Iterator<Item = PathBuf> {
 }
 
 /// Accepts the error which says that another process has done the work already.
-fn tolerate(kind: io::ErrorKind, result: io::Result<()>) -> io::Result<()> {
+pub(crate) fn tolerate(kind: io::ErrorKind, result: io::Result<()>) -> io::Result<()> {
     result.or_else(|problem| if problem.kind() == kind { Ok(()) } else { Err(problem) })
 }
 

@@ -66,12 +66,19 @@ impl StateDirectory for Files {
 /// The first directory for state that this process can write to: that of its user, a temporary one, or one in shared memory.
 /// Containers with a read-only file system have only the last.
 pub(super) fn state_home() -> io::Result<PathBuf> {
+    first_private(state_homes().into_iter(), rustix::process::geteuid().as_raw())
+}
+
+/// The candidates for [`state_home`].
+pub(crate) fn state_homes() -> Vec<PathBuf> {
     let configured = env::var_os("XDG_STATE_HOME").map(PathBuf::from).filter(|path| path.is_absolute());
     let of_user = configured.or_else(|| Some(env::home_dir()?.join(".local/state"))).filter(|path| path.is_absolute());
     let of_user = of_user.map(|path| path.join("swimring"));
     let user = rustix::process::geteuid().as_raw();
     let temporary = [env::temp_dir(), "/dev/shm".into()].map(|shared| shared.join(format!("swimring-{user}")));
-    first_private(of_user.into_iter().chain(temporary), user)
+    let mut candidates = Vec::from_iter(of_user.into_iter().chain(temporary));
+    candidates.dedup();
+    candidates
 }
 
 fn first_private(candidates: impl Iterator<Item = PathBuf>, user: u32) -> io::Result<PathBuf> {
@@ -97,7 +104,7 @@ fn make_private(path: &Path, user: u32) -> io::Result<()> {
 
 /// Locks a directory, by a file in it, for this process. Some network file systems have no locks; there, only the check for duplicate
 /// names keeps two processes apart.
-pub(super) fn lock(path: &Path) -> io::Result<fs::File> {
+pub(crate) fn lock(path: &Path) -> io::Result<fs::File> {
     let mut options = fs::OpenOptions::new();
     options.create(true).truncate(false).write(true);
     #[cfg(unix)]

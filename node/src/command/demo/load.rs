@@ -19,8 +19,12 @@ use swimring::membership::Rng;
 use swimring_runtime::lock::Lock;
 use tokio::task::JoinHandle;
 
+use crate::command::child_node::ChildNode;
+
 /// Keys of each worker.
 const KEYS: usize = 32;
+/// Enough that most of them find their connections open.
+const TIMED_PUTS: u64 = 200;
 /// The most different error texts that are kept.
 const ERRORS_MAX: usize = 32;
 /// How long a worker waits for the node that it has asked.
@@ -31,6 +35,12 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) struct Entry {
     pub(super) name: String,
     pub(super) http: String,
+}
+
+impl Entry {
+    pub(super) fn of(node: &ChildNode) -> Self {
+        Self { name: node.name().into(), http: node.listening.http.to_string() }
+    }
 }
 
 /// The nodes in use, and the results so far.
@@ -147,7 +157,8 @@ impl Load {
 }
 
 /// Starts the load for `span`.
-pub(super) fn start(load: &Arc<Load>, workers: u64, rate: u64, span: Duration) -> JoinHandle<()> {
+pub(super) fn start(load: &Arc<Load>, workers_max: u64, rate: u64, span: Duration) -> JoinHandle<()> {
+    let workers = super::workers::wanted_for(rate).min(workers_max);
     let load = Arc::clone(load);
     tokio::spawn(async move {
         let tasks: Vec<_> =
@@ -248,6 +259,19 @@ pub(super) async fn write_values(entries: &[Entry], count: usize) -> anyhow::Res
         anyhow::ensure!(status == StatusCode::NO_CONTENT, "a process refused a value: {status}");
     }
     Ok(count)
+}
+
+/// The median time of a put while there is no other load.
+pub(super) async fn time_of_put(entries: &[Entry]) -> anyhow::Result<Duration> {
+    let client = client();
+    let mut times = Vec::new();
+    for (value, entry) in (0..TIMED_PUTS).zip(entries.iter().cycle()) {
+        let begun = Instant::now();
+        ask(&client, entry, &format!("timed-{value}"), Some(value)).await.context("a process did not answer")?;
+        times.push(begun.elapsed());
+    }
+    times.sort_unstable();
+    Ok(times[times.len() / 2])
 }
 
 /// Reads these values through all nodes, and returns how many are there and right.

@@ -1,7 +1,7 @@
 //! `swimring demo`: runs a cluster of real processes on this machine, under load, while members leave and join.
 //!
 //! It starts N processes and a load, kills one process, lets another one leave, starts a new one, and reports what
-//! the callers saw. The children end when their standard input closes, so none of them outlives this process.
+//! the callers saw.
 
 mod children;
 mod load;
@@ -16,12 +16,15 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use clap::Args;
 use swimring::membership::Rng;
+use swimring::server::admin::MemberLine;
 use swimring::system::{OperatingSystem, System};
 use swimring_runtime::options::numbers::{seconds, whole};
 
-use self::children::{Child, Cluster};
+use self::children::Cluster;
 use self::load::Load;
-use self::report::{Joined, Kept, Killed, Left, Report, Screen};
+use self::report::{Joined, Kept, Killed, Left, Report, show_progress};
+use super::child_node::AdminClient;
+use super::screen::Screen;
 use super::value_parsers::switch;
 use super::{EndSignals, Failure, INTERNAL_ERROR, PROBLEM_FOUND, REFUSED};
 
@@ -33,9 +36,9 @@ pub(super) struct DemoArgs {
     /// How long to run the load, in seconds, from 10 to 3600
     #[arg(long, env = "SWIMRING_SECONDS", default_value_t = 20, value_parser = seconds(10..=3_600))]
     seconds: u64,
-    /// Calls per second, from 1 to 100000
-    #[arg(long, env = "SWIMRING_RATE", default_value_t = 1_000, value_parser = whole::<u64>(1..=100_000))]
-    rate: u64,
+    /// Calls per second, from 1 to 100000; by default, as many as fit this machine, up to 1000
+    #[arg(long, env = "SWIMRING_RATE", value_parser = whole::<u64>(1..=100_000))]
+    rate: Option<u64>,
     /// Run this many rolling restarts instead: each process in turn leaves and starts again under load
     #[arg(long, env = "SWIMRING_ROLLING", value_name = "ROUNDS", conflicts_with = "seconds", value_parser = whole::<u16>(1..=100))]
     rolling: Option<u16>,
@@ -85,17 +88,18 @@ async fn run_scenario(args: &DemoArgs) -> anyhow::Result<bool> {
 async fn run_story(args: &DemoArgs) -> anyhow::Result<Report> {
     let nodes = usize::from(args.nodes);
     let screen = Screen::new(args.json);
-    let workers = workers::make_room(args, &screen)?;
+    let workers_max = workers::make_room(args, &screen)?;
     let begun = Instant::now();
     let mut cluster = Cluster::start(nodes, &screen).await?;
     screen.say(&format!("{nodes} processes agree on one view after {} ms", begun.elapsed().as_millis()));
 
     let written = load::write_values(&cluster.live(), VALUES).await?;
     screen.say(&format!("{written} values are written, each with a copy at another process"));
+    let rate = workers::choose_rate(args, &cluster, &screen).await?;
     let load = Arc::new(Load::new(cluster.live()));
     let span = Duration::from_secs(args.seconds);
-    let running = load::start(&load, workers, args.rate, span);
-    let watching = screen.watch(&load, span);
+    let running = load::start(&load, workers_max, rate, span);
+    let watching = tokio::spawn(show_progress(screen.clone(), Arc::clone(&load), span));
     let mut draws = draws();
     // After a fifth of the time, one process is killed; then one leaves, and one joins.
     tokio::time::sleep(span / 5).await;
@@ -107,6 +111,7 @@ async fn run_story(args: &DemoArgs) -> anyhow::Result<Report> {
     running.await.context("the load ended early")?;
     watching.abort();
     let values = Kept { written, kept: load::count_values(&cluster.live(), written).await };
+    screen.clear();
     let report = Report::new(nodes, begun.elapsed(), load.tally(), killed, left, joined, values);
     cluster.end().await;
     Ok(report)
@@ -116,17 +121,18 @@ async fn run_story(args: &DemoArgs) -> anyhow::Result<Report> {
 async fn kill(cluster: &mut Cluster, load: &Load, draws: &mut Rng, screen: &Screen) -> anyhow::Result<Killed> {
     let victim = draws.index(cluster.len());
     let mut child = cluster.remove(victim);
-    let arcs = child.arcs().await?;
+    let shares = cluster.shares().await?;
+    let arcs = shares.get(child.name()).copied().unwrap_or(0);
     load.replace_entries(cluster.live());
-    load.mark_dead(&child.name);
-    let all: u32 = cluster.shares().await?.values().sum();
+    load.mark_dead(child.name());
+    let all: u32 = shares.values().sum();
     let share = |arcs: u32| format!("{:.0} % of the keys", 100.0 * f64::from(arcs) / f64::from(all.max(1)));
-    screen.say(&format!("kill -9 {}, which owns {}", child.name, share(arcs)));
+    screen.say(&format!("kill -9 {}, which owns {}", child.name(), share(arcs)));
     let at = Instant::now();
     child.kill().await?;
     let asked = cluster
         .iter()
-        .map(|survivor| wait_until_noticed(survivor.clone_admin(), survivor.name.clone(), child.name.clone(), at));
+        .map(|survivor| wait_until_noticed(survivor.admin.clone(), survivor.name().into(), child.name().into(), at));
     let asked: Vec<_> = asked.map(tokio::spawn).collect();
     let mut noticed_ms = Vec::new();
     for task in asked {
@@ -138,17 +144,18 @@ async fn kill(cluster: &mut Cluster, load: &Load, draws: &mut Rng, screen: &Scre
     for (name, gained) in cluster.shares().await? {
         screen.say(&format!("  {name} now owns {}", share(gained)));
     }
-    Ok(Killed { node: child.name, noticed_ms, arcs })
+    Ok(Killed { node: child.name().into(), noticed_ms, arcs })
 }
 
 async fn wait_until_noticed(
-    admin: children::AdminClient,
+    admin: AdminClient,
     survivor: String,
     victim: String,
     at: Instant,
 ) -> (String, Option<Duration>) {
+    let is_dead_victim = |member: &MemberLine| member.name == victim && member.state == "down";
     while at.elapsed() < NOTICE_MAX * 2 {
-        if admin.state_of(&victim).await.is_some_and(|state| state == "down") {
+        if admin.members().await.is_ok_and(|view| view.members.iter().any(is_dead_victim)) {
             return (survivor, Some(at.elapsed()));
         }
         tokio::time::sleep(CHECK_EVERY).await;
@@ -164,22 +171,21 @@ async fn leave(cluster: &mut Cluster, load: &Load, draws: &mut Rng, screen: &Scr
     // Let the calls through this process finish before it leaves.
     tokio::time::sleep(Duration::from_millis(200)).await;
     let before = load.progress().failed;
-    screen.say(&format!("{} leaves in an orderly way", child.name));
+    screen.say(&format!("{} leaves gracefully", child.name()));
     let at = Instant::now();
     child.leave().await?;
     tokio::time::sleep(Duration::from_millis(500)).await;
     let errors = load.progress().failed - before;
     screen.say(&format!("  it was gone after {} ms; {errors} calls failed", at.elapsed().as_millis()));
-    Ok(Left { node: child.name, errors })
+    Ok(Left { node: child.name().into(), errors })
 }
 
 /// Starts a new process, and waits until it owns keys.
 async fn join(cluster: &mut Cluster, load: &Load, screen: &Screen) -> anyhow::Result<Joined> {
     let at = Instant::now();
-    let name = cluster.add().await?.name.clone();
+    let name = cluster.add().await?.name().to_owned();
     screen.say(&format!("{name} is new"));
-    let newcomer: &Child = cluster.last();
-    newcomer.wait_ready().await?;
+    cluster.last().wait_ready().await?;
     let ready_ms = at.elapsed().as_millis() as u64;
     load.replace_entries(cluster.live());
     screen.say(&format!("  it took keys after {ready_ms} ms"));

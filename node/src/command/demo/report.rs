@@ -1,15 +1,13 @@
 //! The output of a demo: progress lines, and a table or a JSON object at the end.
 
 use std::collections::BTreeMap;
-use std::io::{IsTerminal, Write};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use serde::Serialize;
-use swimring_runtime::lock::Lock;
-use tokio::task::JoinHandle;
 
 use super::load::{CallCounts, Load, Tally};
+use crate::command::screen::Screen;
 
 /// The process that was killed.
 #[derive(Serialize)]
@@ -186,51 +184,16 @@ pub(super) fn print_verdict(problems: &[String], errors: &BTreeMap<String, u64>)
     }
 }
 
-/// Prints progress to standard error: one line that is updated on a terminal, separate lines elsewhere.
-#[derive(Clone)]
-pub(super) struct Screen {
-    begun: Instant,
-    live: bool,
-    /// The length of the line that is updated, which the next output has to overwrite.
-    line: Arc<Lock<usize>>,
-}
-
-impl Screen {
-    pub(super) fn new(json: bool) -> Self {
-        Self { begun: Instant::now(), live: !json && std::io::stderr().is_terminal(), line: Arc::default() }
-    }
-
-    /// Prints a permanent line. Progress goes to standard error, so that standard output contains only the result.
-    pub(super) fn say(&self, text: &str) {
-        let mut length = self.line.lock();
-        let clear = " ".repeat(std::mem::take(&mut *length));
-        let wipe = if clear.is_empty() { String::new() } else { format!("\r{clear}\r") };
-        errln!("{wipe}{:>6.1} s  {text}", self.begun.elapsed().as_secs_f64());
-    }
-
-    /// Prints the progress of the load: every 250 ms on a terminal, every 5 s elsewhere.
-    pub(super) fn watch(&self, load: &Arc<Load>, span: Duration) -> JoinHandle<()> {
-        let screen = self.clone();
-        let load = Arc::clone(load);
-        tokio::spawn(async move {
-            let begun = Instant::now();
-            let every = if screen.live { Duration::from_millis(250) } else { Duration::from_secs(5) };
-            loop {
-                tokio::time::sleep(every).await;
-                let CallCounts { answered, failed } = load.progress();
-                let calls = answered + failed;
-                let left = span.saturating_sub(begun.elapsed()).as_secs();
-                let text = format!("{calls} calls, {failed} failed, {left} s to go");
-                if screen.live { screen.show(&text) } else { screen.say(&text) }
-            }
-        })
-    }
-
-    fn show(&self, text: &str) {
-        let mut length = self.line.lock();
-        let line = format!("{:>6.1} s  {text}", self.begun.elapsed().as_secs_f64());
-        let mut terminal = std::io::stderr();
-        _ = write!(terminal, "\r{line:<width$}", width = *length).and_then(|()| terminal.flush());
-        *length = line.len();
+/// Prints the progress of the load: every 250 ms on a terminal, every 5 s elsewhere.
+pub(super) async fn show_progress(screen: Screen, load: Arc<Load>, span: Duration) {
+    let begun = Instant::now();
+    let every = if screen.is_live() { Duration::from_millis(250) } else { Duration::from_secs(5) };
+    loop {
+        tokio::time::sleep(every).await;
+        let CallCounts { answered, failed } = load.progress();
+        let calls = answered + failed;
+        let left = span.saturating_sub(begun.elapsed()).as_secs();
+        let text = format!("{calls} calls, {failed} failed, {left} s to go");
+        if screen.is_live() { screen.show(&text) } else { screen.say(&text) }
     }
 }

@@ -12,8 +12,9 @@ use serde::Serialize;
 
 use super::DemoArgs;
 use super::children::Cluster;
-use super::load::{self, CallCounts, Load, Tally};
-use super::report::{Screen, print_verdict};
+use super::load::{self, CallCounts, Entry, Load, Tally};
+use super::report::print_verdict;
+use crate::command::screen::Screen;
 
 /// How long callers and processes have to connect first. No call may fail in this time, but calls may take longer.
 const WARM_UP: Duration = Duration::from_secs(3);
@@ -131,11 +132,12 @@ impl Report {
 pub(super) async fn run_rounds(args: &DemoArgs, rounds: u16) -> anyhow::Result<Report> {
     let nodes = usize::from(args.nodes);
     let screen = Screen::new(args.json);
-    let workers = super::workers::make_room(args, &screen)?;
+    let workers_max = super::workers::make_room(args, &screen)?;
     let mut cluster = Cluster::start(nodes, &screen).await?;
+    let rate = super::workers::choose_rate(args, &cluster, &screen).await?;
 
     let load = Arc::new(Load::new(cluster.live()));
-    let running = load::start(&load, workers, args.rate, UNTIL_STOPPED);
+    let running = load::start(&load, workers_max, rate, UNTIL_STOPPED);
     let mut before = Tally::default();
     let warm_up = watch(&load, &mut before, WARM_UP).await;
     screen.say(&format!("warm-up: {}", warm_up.describe()));
@@ -162,7 +164,7 @@ pub(super) async fn run_rounds(args: &DemoArgs, rounds: u16) -> anyhow::Result<R
     let worst = spans.iter().map(|span| span.p99_us).max().unwrap_or(0);
     Ok(Report {
         nodes,
-        rate: args.rate,
+        rate,
         added_p99_us: worst.saturating_sub(quiet.p99_us),
         warm_up,
         quiet,
@@ -188,11 +190,11 @@ async fn restart(cluster: &mut Cluster, load: &Load, index: usize) -> anyhow::Re
     load.replace_entries(cluster.live());
     tokio::time::sleep(SWITCH_TIME).await;
     load.mark_moves();
-    let reading = tokio::spawn(load::read_until_closed(child.entry()));
+    let reading = tokio::spawn(load::read_until_closed(Entry::of(&child)));
     child.leave().await?;
     let calls = reading.await?;
     load.mark_moves();
-    cluster.restart(index, child.name.clone()).await?;
+    cluster.restart(index, child.name()).await?;
     load.replace_entries(cluster.live());
     Ok(calls)
 }

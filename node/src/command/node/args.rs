@@ -21,9 +21,23 @@ use super::addresses::default_of;
 use super::front;
 use crate::command::config;
 
+const NO_CREDENTIALS: &str = "a node needs SWIMRING_TOKEN, --token-file or --identity
+
+To try Swimring on this machine, run one of these:
+  swimring dev
+  swimring node --dev
+
+For production, create the token of a cluster:
+  swimring certs ca --cluster NAME --out ca
+  swimring certs token --ca ca > token
+  swimring node --token-file token";
+
+/// The texts of all options, from the flags, the variables and the file.
+pub(in crate::command) struct NodeFlags(pub(in crate::command) Given);
+
 /// All options, parsed.
 pub(in crate::command) struct NodeArgs {
-    pub(super) options: NodeOptions,
+    pub(in crate::command) options: NodeOptions,
     /// Only `swimring config` does without one. An invalid token fails later, with the exit code of other identities.
     pub(super) identity: Option<Result<IdentitySource, InvalidToken>>,
     pub(super) eviction: Eviction,
@@ -37,10 +51,16 @@ pub(in crate::command) struct NodeArgs {
 }
 
 impl NodeArgs {
+    /// The options of a node that is about to start.
+    pub(super) fn of(NodeFlags(given): NodeFlags) -> Result<Self, String> {
+        let args = Self::parse(given).map_err(explain)?;
+        if args.identity.is_none() { Err(NO_CREDENTIALS.into()) } else { Ok(args) }
+    }
+
     pub(in crate::command) fn parse(mut given: Given) -> Result<Self, InvalidValue> {
         let mut warnings = given.interpret(&Machine::this())?;
         let options = NodeOptions::parse(&given)?;
-        warnings.extend(options.warning());
+        warnings.extend(options.warnings());
         Ok(Self {
             identity: options.identity_source(&given),
             eviction: options.eviction.choice(Eviction::ALL)?,
@@ -80,7 +100,7 @@ pub(in crate::command) fn explain(InvalidValue { row, source, text, problem }: I
     format!("invalid value{text} for '{usage}': {problem}{origin}")
 }
 
-impl FromArgMatches for NodeArgs {
+impl FromArgMatches for NodeFlags {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         let mut given = given_by_environment();
         for row in ROWS.iter().filter(|row| matches.value_source(row.id) == Some(ValueSource::CommandLine)) {
@@ -88,13 +108,7 @@ impl FromArgMatches for NodeArgs {
         }
         let error = |problem: String| clap::Error::raw(ErrorKind::ValueValidation, problem + "\n");
         config::apply(&mut given).map_err(error)?;
-        let hint = "\n\nFor more information, try '--help'.";
-        let args = Self::parse(given).map_err(|invalid| error(explain(invalid) + hint))?;
-        if args.identity.is_none() {
-            let missing = "a node needs SWIMRING_TOKEN, --token-file or --identity: see `swimring certs --help`";
-            return Err(clap::Error::raw(ErrorKind::MissingRequiredArgument, missing));
-        }
-        Ok(args)
+        Ok(Self(given))
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
@@ -103,7 +117,7 @@ impl FromArgMatches for NodeArgs {
     }
 }
 
-impl Args for NodeArgs {
+impl Args for NodeFlags {
     fn augment_args(command: Command) -> Command {
         command.args(ROWS.iter().map(flag))
     }

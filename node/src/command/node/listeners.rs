@@ -281,6 +281,7 @@ fn print_addresses(format: LogFormat, node: &Swimring, addresses: &Addresses, ad
         LogFormat::Json => {
             let line = serde_json::json!({
                 "event": "listening",
+                "name": node.name().as_str(),
                 "gossip": gossip.to_string(),
                 "calls": calls.to_string(),
                 "http": http.first(),

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 
 use swimring::server::redis::needs_password;
+use swimring_runtime::development::require_loopback;
 use swimring_runtime::options::table::NodeOptions;
 
 use super::args::NodeArgs;
@@ -11,6 +12,11 @@ use super::passed_listeners::Service;
 /// `services` has each address at which the node serves clients, also those that the service manager passes.
 pub(super) fn check(args: &NodeArgs, services: &[Service]) -> Result<(), String> {
     args.options.check()?;
+    for Service { name, address } in services {
+        if let Some(address) = address.filter(|_| args.options.dev) {
+            require_loopback(name, address).map_err(|problem| problem.to_string())?;
+        }
+    }
     check_tls(&args.options, services)?;
     let has_front = addresses_of(services, &["front", "front-tls"]).next().is_some();
     super::front::check(&args.front, has_front)?;

@@ -48,7 +48,7 @@ pub(super) struct Session<'a> {
 impl<'a> Session<'a> {
     pub(super) async fn open(supervisor: &'a Supervisor) -> Result<Self, Ending> {
         let Supervisor { path, query, program, .. } = supervisor;
-        let address = &supervisor.admin.address().map_err(|Failure(_, problem)| Ending::Interrupted(problem))?;
+        let address = &supervisor.admin.own_address().map_err(|Failure(_, problem)| Ending::Interrupted(problem))?;
         // A node writes the file at its start.
         let token = supervisor.admin.token().map_err(|Failure(_, problem)| Ending::Interrupted(problem))?;
         let mut request = Request::builder().uri(format!("{path}?{query}"));

@@ -10,7 +10,9 @@ use super::words::{Parsed, unknown};
 use crate::{Builder, Eviction};
 
 /// The simulation sets these for each node.
-const SIMULATED: [&str; 13] = [
+const SIMULATED: [&str; 15] = [
+    "dev",
+    "dev_cluster",
     "name",
     "identity",
     "token",

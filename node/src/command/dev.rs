@@ -1,0 +1,106 @@
+//! `swimring dev`: runs development nodes as child processes until Ctrl-C, and lets the user disturb them.
+
+mod keys;
+mod launcher;
+mod logs;
+mod nodes;
+mod observer;
+mod terminal;
+mod welcome;
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::Args;
+use swimring_runtime::options::numbers::whole;
+use tokio::signal::unix::{SignalKind, signal};
+
+use self::keys::{Keys, Request};
+use self::launcher::Launcher;
+use self::nodes::{NODES_MAX, Nodes};
+use self::terminal::Terminal;
+use super::node::NodeFlags;
+use super::screen::Screen;
+use super::{EndSignals, Failure, INTERNAL_ERROR, PROBLEM_FOUND, REFUSED, client_runtime};
+
+/// How often the processes are checked for having ended.
+const CHECK_EVERY: Duration = Duration::from_millis(100);
+
+#[derive(Args)]
+pub(super) struct DevArgs {
+    /// Number of nodes, from 1 to 32
+    #[arg(long, env = "SWIMRING_NODES", value_name = "N", default_value_t = 3, value_parser = whole(1..=NODES_MAX))]
+    nodes: usize,
+    #[command(flatten)]
+    flags: NodeFlags,
+}
+
+pub(super) fn run(args: DevArgs) -> Result<ExitCode, Failure> {
+    let launcher = Launcher::new(args.flags, args.nodes)?;
+    client_runtime()?.block_on(async {
+        let mut end_signals = EndSignals::listen()?;
+        let mut hangups = signal(SignalKind::hangup()).map_err(Failure::with(INTERNAL_ERROR))?;
+        let mut terminal = Terminal::open().map_err(Failure::with(INTERNAL_ERROR))?;
+        let has_terminal = terminal.is_some();
+        let mut nodes = Nodes::new(launcher);
+        let served = tokio::select! {
+            served = serve(&mut nodes, args.nodes, terminal.as_mut()) => served,
+            () = end_signals.received(1) => Ok(()),
+            _ = hangups.recv(), if has_terminal => Ok(()),
+        };
+        drop(terminal);
+        let stopped = tokio::select! {
+            stopped = nodes.stop() => stopped,
+            () = end_signals.received(1) => Err(anyhow::anyhow!("a second signal has killed the nodes")),
+        };
+        served.map_err(Failure::with(REFUSED))?;
+        stopped.map_err(Failure::with(PROBLEM_FOUND))?;
+        Ok(ExitCode::SUCCESS)
+    })
+}
+
+/// Returns when the user quits.
+async fn serve(nodes: &mut Nodes, count: usize, terminal: Option<&mut Terminal>) -> anyhow::Result<()> {
+    nodes.start(count).await?;
+    welcome::print(nodes.launcher(), &nodes.processes(), terminal.is_some());
+    let screen = nodes.launcher().screen.clone();
+    let observing = observer::observe(nodes.endpoints(), &screen);
+    let supervising = async {
+        match terminal {
+            Some(terminal) => follow_keys(nodes, terminal, &screen).await,
+            None => follow_exits(nodes).await,
+        }
+    };
+    tokio::select! {
+        never = observing => match never {},
+        ended = supervising => ended,
+    }
+}
+
+/// Without a terminal, the user cannot start a node again. So this fails once the last one has ended.
+async fn follow_exits(nodes: &mut Nodes) -> anyhow::Result<()> {
+    while !nodes.have_all_ended() {
+        tokio::time::sleep(CHECK_EVERY).await;
+        nodes.follow_exits().await?;
+    }
+    anyhow::bail!("all nodes have ended")
+}
+
+async fn follow_keys(nodes: &mut Nodes, terminal: &mut Terminal, screen: &Screen) -> anyhow::Result<()> {
+    let mut keys = Keys::default();
+    loop {
+        nodes.follow_exits().await?;
+        screen.show(&keys.prompt(&nodes.numbers()));
+        let Ok(key) = tokio::time::timeout(CHECK_EVERY, terminal.next_key()).await else { continue };
+        let Some(key) = key else { return Ok(()) };
+        let done = match keys.press(key, &nodes.numbers()) {
+            Some(Request::Quit) => return Ok(()),
+            Some(Request::Add) => nodes.add().await,
+            Some(Request::Disturb(action, number)) => nodes.disturb(action, number).await,
+            None => Ok(()),
+        };
+        if let Err(problem) = done {
+            screen.say(&format!("{problem:#}"));
+        }
+    }
+}

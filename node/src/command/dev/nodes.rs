@@ -1,0 +1,200 @@
+//! The processes of `swimring dev`, and what the user has done to each.
+
+use std::time::Duration;
+
+use anyhow::{Context, bail, ensure};
+use rustix::process::Signal;
+use swimring_runtime::development::{name_of, number_of};
+use tokio::sync::watch;
+
+use super::keys::Action;
+use super::launcher::{Launch, Launcher};
+use super::welcome;
+use crate::command::child_node::{AdminClient, ChildNode, wait_for_agreement};
+
+pub(super) const NODES_MAX: usize = 32;
+/// How long the addresses are held back while the cluster forms. After that, the user learns what it waits for.
+const FORMING_MAX: Duration = Duration::from_secs(10);
+
+#[derive(Copy, Clone, PartialEq, Eq)]
+enum Stage {
+    Running,
+    Paused,
+    /// It leaves gracefully, and then starts again.
+    Restarting,
+    Ended,
+}
+
+struct Node {
+    process: ChildNode,
+    stage: Stage,
+}
+
+pub(super) struct Nodes {
+    launcher: Launcher,
+    all: Vec<Node>,
+    /// Those of the nodes that run.
+    endpoints: watch::Sender<Vec<AdminClient>>,
+}
+
+impl Nodes {
+    pub(super) fn new(launcher: Launcher) -> Self {
+        Self { launcher, all: Vec::new(), endpoints: watch::Sender::default() }
+    }
+
+    pub(super) fn launcher(&self) -> &Launcher {
+        &self.launcher
+    }
+
+    pub(super) fn processes(&self) -> Vec<&ChildNode> {
+        self.all.iter().map(|node| &node.process).collect()
+    }
+
+    pub(super) fn numbers(&self) -> Vec<usize> {
+        self.all.iter().filter_map(|node| number_of(node.process.name())).collect()
+    }
+
+    pub(super) fn have_all_ended(&self) -> bool {
+        self.all.iter().all(|node| node.stage == Stage::Ended)
+    }
+
+    pub(super) fn endpoints(&self) -> watch::Receiver<Vec<AdminClient>> {
+        self.endpoints.subscribe()
+    }
+
+    pub(super) async fn start(&mut self, count: usize) -> anyhow::Result<()> {
+        for _ in 0..count {
+            self.launch_new(None).await?;
+        }
+        match tokio::time::timeout(FORMING_MAX, wait_for_agreement(&self.processes())).await {
+            Ok(agreed) => agreed.context("a node has failed while the cluster formed")?,
+            Err(_) => self.say("the cluster is not ready yet"),
+        }
+        Ok(())
+    }
+
+    pub(super) async fn add(&mut self) -> anyhow::Result<()> {
+        ensure!(self.all.len() < NODES_MAX, "this command runs at most {NODES_MAX} nodes");
+        // By itself, the new node would take the name of one that the user has killed.
+        let mut taken = self.numbers();
+        taken.extend(self.launcher.registry.running().iter().filter_map(|node| number_of(node.name.as_str())));
+        let number = (1..).find(|number| !taken.contains(number)).expect("there are more numbers than nodes");
+        self.launch_new(Some(name_of(number).as_str())).await?;
+        welcome::print_started(&self.launcher, &self.all[self.all.len() - 1].process);
+        Ok(())
+    }
+
+    async fn launch_new(&mut self, name: Option<&str>) -> anyhow::Result<()> {
+        let process = self.launcher.launch(&Launch { index: self.all.len(), name, before: None }).await?;
+        self.all.push(Node { process, stage: Stage::Running });
+        self.publish_endpoints();
+        Ok(())
+    }
+
+    async fn launch_again(&mut self, index: usize) -> anyhow::Result<()> {
+        let last = &self.all[index].process;
+        let launch = Launch { index, name: Some(last.name()), before: Some(&last.listening) };
+        let process = self.launcher.launch(&launch).await.with_context(|| format!("{} does not start", last.name()))?;
+        welcome::print_started(&self.launcher, &process);
+        self.all[index] = Node { process, stage: Stage::Running };
+        self.publish_endpoints();
+        Ok(())
+    }
+
+    pub(super) async fn disturb(&mut self, action: Action, number: usize) -> anyhow::Result<()> {
+        let name = name_of(number);
+        let index = self.all.iter().position(|node| node.process.name() == name.as_str());
+        let index = index.with_context(|| format!("this command has no node {name}"))?;
+        let Node { process, stage } = &mut self.all[index];
+        let done = match (action, *stage) {
+            (Action::Restart, Stage::Ended) => return self.launch_again(index).await,
+            (_, Stage::Ended) => bail!("{name} has ended: type r{number} to start it again"),
+            (Action::Kill, _) => {
+                process.kill().await?;
+                *stage = Stage::Ended;
+                format!("killed {name} with SIGKILL; r{number} starts it again")
+            }
+            (_, Stage::Restarting) => bail!("{name} is still handing over its keys"),
+            (Action::PauseOrResume, Stage::Running) => {
+                process.signal(Signal::STOP)?;
+                *stage = Stage::Paused;
+                format!("paused {name} with SIGSTOP; p{number} resumes it")
+            }
+            (Action::PauseOrResume, Stage::Paused) => {
+                process.signal(Signal::CONT)?;
+                *stage = Stage::Running;
+                format!("resumed {name}")
+            }
+            (Action::Restart, Stage::Running | Stage::Paused) => {
+                ask_to_leave(process)?;
+                *stage = Stage::Restarting;
+                format!("restarting {name} gracefully, as in a deploy")
+            }
+        };
+        self.say(&done);
+        self.publish_endpoints();
+        Ok(())
+    }
+
+    /// Reports the processes that have ended, and completes restarts.
+    pub(super) async fn follow_exits(&mut self) -> anyhow::Result<()> {
+        for index in 0..self.all.len() {
+            let node = &mut self.all[index];
+            let Some(status) = node.process.exit_status()? else { continue };
+            match std::mem::replace(&mut node.stage, Stage::Ended) {
+                Stage::Ended => {}
+                Stage::Restarting => {
+                    if let Err(problem) = self.launch_again(index).await {
+                        self.say(&format!("{problem:#}"));
+                    }
+                }
+                Stage::Running | Stage::Paused => {
+                    self.launcher.screen.say(&format!("{} has ended ({status})", node.process.name()));
+                    self.publish_endpoints();
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Ends all processes: gracefully if files or other nodes keep the values, and otherwise at once.
+    pub(super) async fn stop(&mut self) -> anyhow::Result<()> {
+        self.launcher.screen.clear();
+        self.all.retain(|node| node.stage != Stage::Ended);
+        let has_other_nodes = self.launcher.registry.running().len() > self.all.len();
+        let is_graceful = (self.launcher.saves || has_other_nodes) && !self.all.is_empty();
+        if is_graceful {
+            self.say("stopping the nodes gracefully; a second Ctrl-C kills them");
+        }
+        for Node { process, stage } in &self.all {
+            if !is_graceful {
+                process.signal(Signal::KILL)?;
+            } else if *stage != Stage::Restarting {
+                ask_to_leave(process)?;
+            }
+        }
+        let mut failed = Vec::new();
+        for Node { process, .. } in &mut self.all {
+            if !process.wait_for_exit().await?.success() && is_graceful {
+                failed.push(process.name());
+            }
+        }
+        ensure!(failed.is_empty(), "these nodes did not stop gracefully: {}", failed.join(", "));
+        Ok(())
+    }
+
+    fn publish_endpoints(&self) {
+        let running = self.all.iter().filter(|node| node.stage == Stage::Running);
+        self.endpoints.send_replace(running.map(|node| node.process.admin.clone()).collect());
+    }
+
+    fn say(&self, text: &str) {
+        self.launcher.screen.say(text);
+    }
+}
+
+/// A paused process handles the signal only once it continues.
+fn ask_to_leave(process: &ChildNode) -> std::io::Result<()> {
+    process.signal(Signal::TERM)?;
+    process.signal(Signal::CONT)
+}
