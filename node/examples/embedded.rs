@@ -50,7 +50,7 @@ async fn events(State(app): State<App>, Path(trip): Path<String>) -> impl IntoRe
 async fn main() -> Result<(), Box<dyn Error>> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
-    let address = std::env::args().nth(1).ok_or("usage: embedded IP:PORT")?;
+    let address = std::env::args().nth(1).unwrap_or("127.0.0.1:0".into());
     let listener = tokio::net::TcpListener::bind(address).await?;
     let node = Builder::from_env()?.admin().method(ENTER, enter).start().await?;
     println!("http://{} gossip {}", listener.local_addr()?, node.gossip_address());

@@ -7,7 +7,7 @@ use tokio::net::TcpListener;
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let http = std::env::args().nth(1).unwrap_or("127.0.0.1:8000".into());
+    let http = std::env::args().nth(1).unwrap_or("127.0.0.1:0".into());
     let advice = |error| format!("cannot listen on {http}: {error}; pass another IP:PORT as the argument");
     let listener = TcpListener::bind(&http).await.map_err(advice)?;
 
@@ -17,5 +17,6 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let hello = async move |Path(room): Path<String>| format!("{name} owns {room}\n");
     let router = Router::new().route("/rooms/{room}", get(hello));
     let app = rooms.wrap(&node, router); // any instance accepts a request, and the room's owner runs it
+    println!("http://{}/rooms/lobby", listener.local_addr()?);
     Ok(axum::serve(listener, app).await?)
 }

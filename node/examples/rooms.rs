@@ -1,6 +1,6 @@
 //! Chat rooms in memory. Any instance accepts any request, and each room lives at the owner of its name.
 //!
-//! Start instances with `cargo run --example rooms -- IDENTITY [SEED]`, where the seed is the gossip address of another one. Then listen
+//! Start instances with `SWIMRING_DEV=1 cargo run --example rooms`. Each prints its address. Then listen
 //! with `websocat ws://ADDRESS/rooms/lobby`, and talk with `curl -d hello http://ADDRESS/rooms/lobby`.
 
 use std::collections::HashMap;
@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use axum::extract::{Path, State, WebSocketUpgrade};
 use axum::{Router, response::Response, routing::get};
-use swimring::Swimring;
+use swimring::Builder;
 use swimring::router::{AtOwner, KeyFrom};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{Mutex, broadcast};
@@ -38,10 +38,8 @@ async fn listen(State(rooms): State<Rooms>, Path(name): Path<String>, upgrade: W
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let mut terminate = signal(SignalKind::terminate())?;
-    let builder = Swimring::builder(std::env::args().nth(1).ok_or("usage: rooms IDENTITY [SEED]")?);
-    let builder = std::env::args().skip(2).fold(builder, |builder, seed| builder.seed(seed));
     let rooms = AtOwner::new("rooms", KeyFrom::path_segment(2));
-    let node = builder.listen("127.0.0.1:0".parse()?).http_service(&rooms).start().await?;
+    let node = Builder::from_env()?.http_service(&rooms).start().await?;
     let router = Router::new().route("/rooms/{name}", get(listen).post(say)).with_state(Rooms::default());
     let app = rooms.wrap(&node, router);
     let ready = tokio::time::timeout(Duration::from_secs(30), node.ready()).await;

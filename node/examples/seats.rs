@@ -8,18 +8,15 @@
 //! cargo test -p swimring --features test-kit --example seats
 //! ```
 //!
-//! To run it, create an identity for each instance (`swimring certs ca`, `swimring certs issue`), start at least three, and sell
-//! seats by typing them:
+//! To run it, start at least three instances, and sell seats by typing them:
 //!
 //! ```text
-//! cargo run --example seats -- IDENTITY 127.0.0.1:7001 [127.0.0.1:7101]
+//! SWIMRING_DEV=1 cargo run --example seats
 //! ```
 
 use std::error::Error;
 
-use swimring::{Builder, Map, MapError, Store, Swimring};
-
-const USAGE: &str = "usage: seats IDENTITY LISTEN [SEED]";
+use swimring::{Builder, Map, MapError, Store};
 
 /// The buyer of each seat.
 type Seats = Map<str, String>;
@@ -42,16 +39,11 @@ async fn sell(seats: &Seats, seat: &str, buyer: &str) -> Result<bool, MapError> 
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
-    let mut arguments = std::env::args().skip(1);
-    let identity = arguments.next().ok_or(USAGE)?;
-    let listen = arguments.next().ok_or(USAGE)?;
-    let mut builder = configure(Swimring::builder(identity)).majority(INSTANCES).listen(listen.parse()?);
-    for seed in arguments {
-        builder = builder.seed(seed);
-    }
-    let node = builder.start().await?;
+    let node = configure(Builder::from_env()?).majority(INSTANCES).start().await?;
+    println!("waiting for most of the {INSTANCES} instances");
     node.ready().await?;
     let seats: Seats = node.map("seats");
+    println!("type a seat to sell it");
     for seat in std::io::stdin().lines() {
         let seat = seat?;
         println!("{seat}: {}", if sell(&seats, &seat, node.name().as_str()).await? { "sold" } else { "taken" });

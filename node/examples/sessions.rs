@@ -1,18 +1,15 @@
 //! A web server whose users stay logged in while its instances are deployed anew.
 //!
 //! The sessions are in the memory of the instances, each with a copy at another one. When an instance stops, the others take its
-//! sessions over. Create an identity for each instance first (`swimring certs ca`, `swimring certs issue`), then:
+//! sessions over. Start each instance in a shell of its own:
 //!
 //! ```text
-//! cargo run --release --example sessions -- --identity a --http 127.0.0.1:8001 --listen 127.0.0.1:7001
-//! cargo run --release --example sessions -- --identity b --http 127.0.0.1:8002 --listen 127.0.0.1:7101 \
-//!     --seed 127.0.0.1:7001
+//! SWIMRING_DEV=1 cargo run --example sessions -- 127.0.0.1:8001
+//! SWIMRING_DEV=1 cargo run --example sessions -- 127.0.0.1:8002
 //! curl -c jar -X POST http://127.0.0.1:8001/login/ada
 //! curl -b jar http://127.0.0.1:8002/
 //! ```
 
-use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::time::Duration;
 
 use axum::Router;
@@ -20,26 +17,9 @@ use axum::extract::{Path, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
-use clap::Parser;
 use serde::{Deserialize, Serialize};
-use swimring::{Map, MapError, Store, Swimring};
+use swimring::{Builder, Map, MapError};
 use tokio::signal::unix::{SignalKind, signal};
-
-#[derive(Parser)]
-struct Args {
-    /// Identity directory of this instance
-    #[arg(long)]
-    identity: PathBuf,
-    /// UDP address to listen on for other instances
-    #[arg(long, default_value = "127.0.0.1:0")]
-    listen: SocketAddr,
-    /// Gossip address of another instance, as HOST:PORT
-    #[arg(long)]
-    seed: Option<String>,
-    /// Address to listen on for browsers
-    #[arg(long, default_value = "127.0.0.1:0")]
-    http: SocketAddr,
-}
 
 #[derive(Clone, Serialize, Deserialize)]
 struct Session {
@@ -95,13 +75,8 @@ async fn logout(State(sessions): State<Sessions>, headers: HeaderMap) -> Result<
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
-    let args = Args::parse();
-    let mut builder =
-        Swimring::builder(args.identity).listen(args.listen).store(Store::default()).update_function("visit", visit);
-    if let Some(seed) = args.seed {
-        builder = builder.seed(seed);
-    }
-    let node = builder.start().await?;
+    let http = std::env::args().nth(1).unwrap_or("127.0.0.1:0".into());
+    let node = Builder::from_env()?.update_function("visit", visit).start().await?;
     node.ready().await?;
     let sessions: Sessions = node.map("sessions").expires_after(Duration::from_secs(3_600));
     let router = Router::new()
@@ -109,7 +84,7 @@ async fn main() -> anyhow::Result<()> {
         .route("/logout", post(logout))
         .route("/", get(home))
         .with_state(sessions);
-    let listener = tokio::net::TcpListener::bind(args.http).await?;
+    let listener = tokio::net::TcpListener::bind(http).await?;
     println!("http://{} gossip {}", listener.local_addr()?, node.gossip_address());
     let mut terminated = signal(SignalKind::terminate())?;
     let is_over = {

@@ -1,15 +1,14 @@
 //! Eight shards and a job, which move between the processes of this program without running twice.
 //!
+//! Start it in several shells:
+//!
 //! ```sh
-//! cargo run -- certs ca --cluster workers --out ca
-//! export SWIMRING_TOKEN=$(cargo run -- certs token --ca ca)
-//! cargo run --example workers -- a            # prints its address
-//! cargo run --example workers -- b ADDRESS    # in another shell, and so on
+//! SWIMRING_DEV=1 cargo run --example workers
 //! ```
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use swimring::{Builder, Name, Shard, Shards, Tick};
+use swimring::{Builder, Shard, Shards, Tick};
 use tokio::signal::unix::{SignalKind, signal};
 
 const ORDERS: Shards = Shards::new("orders", 8);
@@ -27,17 +26,7 @@ async fn report(tick: Tick) {
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let mut arguments = std::env::args().skip(1);
-    let name = arguments.next().ok_or("usage: workers NAME [SEED]")?;
-    let token = std::env::var("SWIMRING_TOKEN").or(Err("set SWIMRING_TOKEN to what `swimring certs token` prints"))?;
-    let mut builder = Builder::from_token(token.parse()?)
-        .name(Name::new(&name)?)
-        .listen("127.0.0.1:0".parse()?)
-        .work(ORDERS, consume)
-        .every("report", Duration::from_secs(1), report);
-    for seed in arguments {
-        builder = builder.seed(seed);
-    }
+    let builder = Builder::from_env()?.work(ORDERS, consume).every("report", Duration::from_secs(1), report);
     let mut terminate = signal(SignalKind::terminate())?;
     let node = builder.start().await?;
     println!("{}", node.gossip_address());

@@ -1,7 +1,8 @@
 //! Runs a whole cluster in one thread under virtual time. The protocol code is the code that ships.
 //!
-//! A plan and a seed define a run, and repeating a run gives identical bytes. Faults come first, while safety
-//! properties are checked all the time. Then a random core is healed and must agree within a time limit.
+//! A plan and a seed define a run, and repeating a run gives identical bytes. A `plan 2` runs whole nodes, and its
+//! history is checked afterwards. In a `plan 1`, faults come first, while safety properties are checked all the time.
+//! Then a random core is healed and must agree within a time limit.
 
 /// Prints a line to standard output.
 #[macro_export]

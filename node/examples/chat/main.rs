@@ -1,11 +1,9 @@
 //! A chat over WebSockets at three instances. Kill one while people talk: nobody misses a line.
 //!
-//! Start each in a shell of its own, and open the addresses that they print:
+//! Run this in three shells, and open the addresses that they print:
 //!
 //! ```text
-//! cargo run --example chat -- 1
-//! cargo run --example chat -- 2
-//! cargo run --example chat -- 3
+//! SWIMRING_DEV=1 cargo run --example chat
 //! ```
 //!
 //! A room is a value of a map, so any instance can hold the socket of any reader. The page connects to the next instance when its own
@@ -13,7 +11,7 @@
 
 use std::collections::VecDeque;
 use std::error::Error;
-use std::path::PathBuf;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use axum::Router;
@@ -22,7 +20,7 @@ use axum::extract::{Path, State};
 use axum::response::{Html, Response};
 use axum::routing::get;
 use serde::{Deserialize, Serialize};
-use swimring::{Map, Method, Name, Swimring, Turn, certs};
+use swimring::{Builder, Map, Method, Turn};
 
 /// A reader that is further behind misses lines.
 const LINES_KEPT: usize = 200;
@@ -97,18 +95,11 @@ async fn join(
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
-    let number = std::env::args().nth(1).and_then(|number| number.parse::<u16>().ok());
-    let number = number.filter(|number| (1..=3).contains(number)).ok_or("usage: chat 1|2|3")?;
-    let listener = tokio::net::TcpListener::bind(("127.0.0.1", 3_000 + number)).await?;
-    let node = Swimring::builder(identity(number)?)
-        .listen(([127, 0, 0, 1], 7_000 + 10 * number).into())
-        .seed("127.0.0.1:7010")
-        .seed("127.0.0.1:7020")
-        .method(SAY, Room::say)
-        .reading_method(SINCE, Room::since)
-        .start()
-        .await?;
-    println!("waiting for another instance");
+    // The page knows these ports. An instance takes the first that is free.
+    let addresses = [3_001, 3_002, 3_003].map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
+    let listener = tokio::net::TcpListener::bind(&addresses[..]).await;
+    let listener = listener.map_err(|error| format!("cannot listen on any of {addresses:?}: {error}"))?;
+    let node = Builder::from_env()?.method(SAY, Room::say).reading_method(SINCE, Room::since).start().await?;
     node.ready().await?;
     let rooms = node.map("rooms").expires_after(Duration::from_secs(86_400)).timeout(Duration::from_secs(30));
     let routes =
@@ -120,19 +111,4 @@ async fn main() -> Result<(), Box<dyn Error>> {
     }
     node.leave(Duration::from_secs(10)).await;
     Ok(())
-}
-
-/// Creates certificates beside the program at its first start. In production, `swimring certs issue` does that.
-fn identity(number: u16) -> Result<PathBuf, Box<dyn Error>> {
-    let directory = std::env::current_exe()?.with_file_name("chat-identities");
-    let ca = directory.join("ca");
-    let name = Name::new(&format!("chat-{number}"))?;
-    let identity = directory.join(name.as_str());
-    if !ca.exists() {
-        certs::make_authority(&Name::new("chat")?, &ca)?;
-    }
-    if !identity.exists() {
-        certs::issue(&ca, &name, &[], 365, &identity)?;
-    }
-    Ok(identity)
 }

@@ -23,7 +23,7 @@ impl Database for Arc<Mutex<Connection>> {
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let mut terminate = signal(SignalKind::terminate())?;
-    let listener = tokio::net::TcpListener::bind(std::env::args().nth(1).unwrap_or("127.0.0.1:8000".into())).await?;
+    let listener = tokio::net::TcpListener::bind(std::env::args().nth(1).unwrap_or("127.0.0.1:0".into())).await?;
     let connection = Connection::open("documents.sqlite")?;
     connection.execute_batch(SCHEMA)?;
     let database = Arc::new(Mutex::new(connection));

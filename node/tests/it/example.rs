@@ -2,12 +2,12 @@
 
 use std::process::Command;
 
-use crate::harness::example::{Example, program};
+use crate::harness::example::{Example, program, variables};
 use crate::harness::http::{Message, Wire};
 use crate::harness::{Testbed, text};
 
-fn start(testbed: &Testbed, name: &str, options: &[&str]) -> Example {
-    Example::start(Command::new(program("sessions")).args(["--identity", &testbed.identity(name)]).args(options))
+fn start(testbed: &Testbed, name: &str, seed: Option<&Example>) -> Example {
+    Example::start(Command::new(program("sessions")).envs(variables(testbed.identity(name), seed)))
 }
 
 fn request(instance: &Example, method: &str, path: &str, cookie: &str) -> Message {
@@ -17,8 +17,8 @@ fn request(instance: &Example, method: &str, path: &str, cookie: &str) -> Messag
 #[test]
 fn a_user_stays_logged_in_while_every_instance_is_restarted() {
     let testbed = Testbed::new();
-    let mut a = start(&testbed, "a", &[]);
-    let mut b = start(&testbed, "b", &["--seed", &a.gossip]);
+    let mut a = start(&testbed, "a", None);
+    let mut b = start(&testbed, "b", Some(&a));
     let login = request(&a, "POST", "/login/ada", "");
     let cookie = login.header("set-cookie").and_then(|cookie| cookie.split(';').next()).expect("there is a cookie");
     assert!(cookie.starts_with("session="), "{cookie}");
@@ -34,7 +34,7 @@ fn a_user_stays_logged_in_while_every_instance_is_restarted() {
     visit(&b);
     a.process.stop();
     visit(&b);
-    let c = start(&testbed, "c", &["--seed", &b.gossip]);
+    let c = start(&testbed, "c", Some(&b));
     visit(&c);
     b.process.stop();
     visit(&c);

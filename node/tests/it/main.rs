@@ -10,6 +10,7 @@ mod clients;
 mod clusters;
 mod cuts;
 mod demo;
+mod development;
 mod embedded;
 mod example;
 mod export;

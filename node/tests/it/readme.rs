@@ -1,4 +1,4 @@
-//! Runs the commands of README.md in a shell, with the programs that are already built and with free ports.
+//! Runs the commands of README.md and docs/start.md in a shell, with the programs that are already built and with free ports.
 
 use std::fs::{self, File};
 use std::net::{TcpListener, UdpSocket};
@@ -15,30 +15,32 @@ use crate::harness::example::program;
 use crate::harness::{PROGRAM, TIMEOUT, eventually, wait_until};
 
 const README: &str = include_str!("../../../README.md");
-const EXAMPLE: &str = "Handle or forward";
+const START: &str = include_str!("../../../docs/start.md");
+const QUICK_START: &str = "Quick start";
+const EXAMPLE: &str = "In your own program";
 const BY_HAND: &str = "Three nodes by hand";
-/// The commands of all other sections, which other checks cover.
-const NOT_RUN: [&str; 4] = [
+/// The commands of all other sections of README.md, which other checks cover.
+const NOT_RUN: [&str; 2] = [
     // `demo.rs` runs demos.
     "cargo run -- demo",
     // That runs this test.
     "cargo test --workspace",
-    // It needs the reader's script. `run.rs` runs jobs.
-    r#"swimring run --work backup --cron "0 3 * * 1-5" --time-zone Europe/Berlin -- ./backup.sh"#,
-    // A larger demo, which takes minutes.
-    "cargo run -- demo --nodes 10 --rate 500 --rolling 3",
 ];
 /// What replaces the commands that would compile.
 const BUILT: [(&str, &str); 4] = [
-    ("cargo install --path node --locked", "true"),
-    ("cargo build --example hello", "true"),
+    ("cargo build", "true"),
     ("cargo run --example hello --", "hello"),
     ("cargo run --", "swimring"),
+    ("target/debug/swimring", "swimring"),
 ];
 const PORTS: [u16; 9] = [7946, 7956, 7966, 8001, 8002, 8081, 8082, 8083, 9090];
 
 fn section(title: &str) -> &'static str {
-    README.split("\n## ").find(|section| section.starts_with(title)).expect("README has the section")
+    [README, START]
+        .iter()
+        .flat_map(|page| page.split("\n## "))
+        .find(|section| section.starts_with(title))
+        .expect("a page has the section")
 }
 
 fn blocks(text: &'static str, language: &str) -> Vec<&'static str> {
@@ -107,7 +109,7 @@ impl Laptop {
             .env("HOME", self.home.path())
             .env("TMPDIR", self.home.path())
             // The default port has to be replaced too.
-            .env("SWIMRING_LISTEN", self.substitute("127.0.0.1:7946"))
+            .env("SWIMRING_DEFAULT_LISTEN", self.substitute("127.0.0.1:7946"))
             .stdin(Stdio::null())
             .stdout(append())
             .stderr(append())
@@ -171,7 +173,7 @@ fn the_first_example_is_the_file() {
 
 #[test]
 fn every_command_is_run_or_listed_and_can_be_pasted_into_zsh() {
-    let run = [EXAMPLE, BY_HAND].map(|title| blocks(section(title), "sh")).concat();
+    let run = [QUICK_START, EXAMPLE].map(|title| blocks(section(title), "sh")).concat();
     let all = blocks(README, "sh");
     let others: Vec<&str> = all.iter().filter(|block| !run.contains(block)).flat_map(|block| block.lines()).collect();
     assert_eq!(others, NOT_RUN);
@@ -179,13 +181,29 @@ fn every_command_is_run_or_listed_and_can_be_pasted_into_zsh() {
 }
 
 #[test]
+fn the_quick_start_stores_a_value() {
+    let laptop = Laptop::new();
+    let [start, write, read] = blocks(section(QUICK_START), "sh")[..] else { panic!("three blocks are expected") };
+    let dev = laptop.shell("clone", start);
+    wait_until("the cluster runs", || dev.output().contains("Ctrl-C"));
+    laptop.run("clone", write);
+    assert_eq!(laptop.run("clone", read).trim(), "hello");
+    laptop.assert_clone_is_clean();
+}
+
+#[test]
 fn both_instances_of_the_example_reach_the_same_owner_also_a_second_time() {
     let laptop = Laptop::new();
-    let commands = blocks(section(EXAMPLE), "sh").concat() + "wait\n";
-    let output = laptop.run("clone", &commands.repeat(2));
-    let answers: Vec<&str> = output.lines().filter(|line| line.ends_with(" owns lobby")).collect();
-    assert_eq!(answers.len(), 4, "{output}");
-    assert!(answers.chunks(2).all(|pair| pair[0] == pair[1]), "{output}");
+    let [starts, requests] = blocks(section(EXAMPLE), "sh")[..] else { panic!("two blocks are expected") };
+    for _ in 0..2 {
+        let instances = Vec::from_iter(starts.lines().map(|start| laptop.shell("clone", &format!("exec env {start}"))));
+        wait_until("both listen", || instances.iter().all(|instance| instance.output().contains("http://")));
+        // A reader takes longer to open the next shell than the instances take to meet.
+        laptop.run("clone", "for node in n2 n1; do swimring check --wait 30 --admin $node; done");
+        let output = laptop.run("clone", requests);
+        let answers: Vec<&str> = output.lines().filter(|line| line.ends_with(" owns lobby")).collect();
+        assert!(matches!(answers[..], [one, other] if one == other), "{output}");
+    }
     laptop.assert_clone_is_clean();
 }
 
@@ -208,10 +226,11 @@ fn three_nodes_by_hand_share_a_value_also_a_second_time() {
 fn the_errors_of_the_example_name_the_way_out() {
     let laptop = Laptop::new();
     laptop.create_token("own");
-    let first = "SWIMRING_TOKEN_FILE=own.token SWIMRING_NAME=a";
+    let first = "SWIMRING_TOKEN_FILE=own.token SWIMRING_NAME=a SWIMRING_LISTEN=127.0.0.1:7946";
     let _first = laptop.shell(".", &format!("{first} SWIMRING_ADMIN=a.sock hello 127.0.0.1:8001"));
     wait_until("the first instance runs", || laptop.path_to("a.sock").exists());
     for (command, advice) in [
+        ("hello".into(), "SWIMRING_DEV=1"),
         ("hello 127.0.0.1:0".into(), "swimring certs token"),
         (format!("{first} hello 127.0.0.1:8001"), "another IP:PORT"),
         (format!("{first} hello 127.0.0.1:0"), "SWIMRING_LISTEN"),
@@ -227,7 +246,7 @@ fn an_instance_with_another_token_says_so_without_a_log() {
     let laptop = Laptop::new();
     laptop.create_token("own");
     laptop.create_token("other");
-    let _seed = laptop.shell(".", "SWIMRING_TOKEN_FILE=own.token hello 127.0.0.1:0");
+    let _seed = laptop.shell(".", "SWIMRING_TOKEN_FILE=own.token SWIMRING_LISTEN=127.0.0.1:7946 hello 127.0.0.1:0");
     let variables = "SWIMRING_TOKEN_FILE=other.token SWIMRING_LISTEN=127.0.0.1:0 SWIMRING_SEED=127.0.0.1:7946";
     let _stranger = laptop.shell(".", &format!("{variables} SWIMRING_ADMIN=b.sock hello 127.0.0.1:0"));
     let health = || laptop.run(".", "swimring health --admin b.sock || true");

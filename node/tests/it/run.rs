@@ -151,8 +151,9 @@ fn the_job_of_a_rust_program_runs_once_in_each_second_through_a_rolling_deploy()
     let start = |number: usize| {
         let output = File::options().create(true).append(true).open(testbed.path_to("runs"));
         let mut command = Command::new(program("workers"));
-        command.env("SWIMRING_TOKEN", &token).env("XDG_STATE_HOME", &testbed.path).arg(format!("w{number}"));
-        command.args(after("127.0.0.1:").last().map(|port| format!("127.0.0.1:{port}")));
+        command.env("SWIMRING_TOKEN", &token).env("XDG_STATE_HOME", &testbed.path);
+        command.env("SWIMRING_NAME", format!("w{number}")).env("SWIMRING_LISTEN", "127.0.0.1:0");
+        command.envs(after("127.0.0.1:").last().map(|port| ("SWIMRING_SEED", format!("127.0.0.1:{port}"))));
         let worker = Process::spawn(command.stdout(output.expect("the file opens")));
         wait_until("it listens", || after("127.0.0.1:").len() > number);
         let count = after("report ").len();

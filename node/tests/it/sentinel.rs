@@ -125,7 +125,8 @@ fn crash_of_redis() -> CrashCost {
 
 fn crash_of_swimring() -> CrashCost {
     let testbed = Testbed::new();
-    let [_a, b, c] = testbed.cluster(REDIS);
+    // The default preset. Other tests take `local`, which detects a crash sooner.
+    let [_a, b, c] = testbed.cluster(&[REDIS, &["--preset", "lan"]].concat());
     write_through(|| b.redis.clone(), || c.signal(Signal::KILL))
 }
 

@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 use tokio_tungstenite::tungstenite::Message;
 
 use super::websocket;
-use crate::harness::example::{Example, program};
+use crate::harness::example::{Example, program, variables};
 use crate::harness::http::Wire;
 use crate::harness::{SetOnDrop, TIMEOUT, Testbed, eventually, in_time, text, wait_until};
 
@@ -20,7 +20,10 @@ const SOCKETS: usize = 600;
 const TALKERS: usize = 3;
 
 fn start(program: &Path, testbed: &Testbed, name: &str, seed: Option<&Example>) -> Example {
-    Example::start(Command::new(program).arg(testbed.identity(name)).args(seed.map(|seed| &seed.gossip)))
+    let mut command = Command::new(program);
+    // Up to 0.1.4, the example takes arguments instead of variables.
+    command.arg(testbed.identity(name)).args(seed.map(|seed| &seed.gossip));
+    Example::start(command.envs(variables(testbed.identity(name), seed)))
 }
 
 /// Says a line in a room, which has to succeed.

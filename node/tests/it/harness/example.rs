@@ -28,6 +28,12 @@ impl Example {
     }
 }
 
+/// The variables of an instance with an identity directory, on free ports.
+pub(crate) fn variables(identity: String, seed: Option<&Example>) -> [(&'static str, String); 3] {
+    let seed = seed.map(|seed| seed.gossip.clone()).unwrap_or_default();
+    [("SWIMRING_IDENTITY", identity), ("SWIMRING_LISTEN", "127.0.0.1:0".into()), ("SWIMRING_SEED", seed)]
+}
+
 /// The Cargo profile with which these tests were built.
 pub(crate) fn profile() -> &'static str {
     match PROGRAM.rsplit('/').nth(1).expect("programs are in target/PROFILE") {
