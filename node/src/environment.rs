@@ -6,13 +6,13 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fmt::{self, Debug, Display, Formatter};
 
-use swimring_runtime::log_event;
 use swimring_runtime::options::given::{Given, InvalidValue};
 use swimring_runtime::options::meaning::Machine;
 use swimring_runtime::options::row::{Row, Scope};
 use swimring_runtime::options::secrets;
 use swimring_runtime::options::table::{NodeOptions, ROWS};
 use swimring_runtime::options::variables::{OF_OTHER_COMMANDS, UnusedVariable, is_blank, of_nodes, unused_variables};
+use swimring_runtime::telemetry::event_log::warn_user;
 use swimring_runtime::transport::certs::contains_token;
 use swimring_values::store::options::store;
 
@@ -64,6 +64,7 @@ impl Builder {
     /// [`store`](Self::store) replaces. `SWIMRING_ADMIN` needs the feature `admin`, and `SWIMRING_COPIES` `runtime`.
     ///
     /// Misspelt variables, and those that only a standalone node reads, cause a warning in the log and in `swimring events`.
+    /// A program without a `tracing` subscriber prints it to standard error.
     ///
     /// ```no_run
     /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -120,7 +121,7 @@ impl Variables {
         }
         self.warn(&builder, &unused);
         for warning in warnings.into_iter().chain(options.warnings()) {
-            log_event!(builder.host.log, WARN, "{warning}");
+            warn_user(&builder.host.log, &warning);
         }
         builder.environment = Some(Deferred {
             advertise: options.advertise,
@@ -163,11 +164,11 @@ impl Variables {
     fn warn(&self, builder: &Builder, unused: &[UnusedVariable]) {
         let log = &builder.host.log;
         for unused in unused {
-            log_event!(log, WARN, "{unused}");
+            warn_user(log, &unused.to_string());
         }
         for name in self.0.keys() {
             if let Some(why) = why_ignored(name) {
-                log_event!(log, WARN, "the variable {name} has no effect: {why}");
+                warn_user(log, &format!("the variable {name} has no effect: {why}"));
             }
         }
     }

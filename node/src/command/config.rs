@@ -148,7 +148,12 @@ pub(super) fn check_file(path: &Path) -> Result<ExitCode, Failure> {
         return Err(Failure(WRONG_USAGE, format!("{}: {}", places["token"], invalid.problem)));
     }
     let file = path.display();
+    let seed_file = args.options.seed_file.clone();
     dry_run(args).map_err(|Failure(code, problem)| Failure(code, format!("a node would refuse {file}: {problem}")))?;
+    // A node waits for this file, so it is no error.
+    if let Some(Err(problem)) = seed_file.as_deref().map(read) {
+        errln!("swimring: the seed file cannot be read now: {problem}");
+    }
     outln!("{file} can be used");
     Ok(ExitCode::SUCCESS)
 }

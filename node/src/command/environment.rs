@@ -112,6 +112,8 @@ mod tests {
             ("SWIMRING_PEERS", "SWIMRING_SEED"),
             ("SWIMRING_JOIN", "SWIMRING_SEED"),
             ("swimring_seed", "SWIMRING_SEED"),
+            ("\u{feff}SWIMRING_SEED", "SWIMRING_SEED"),
+            ("export SWIMRING_SEED", "SWIMRING_SEED"),
             ("SWIMRING_TAGS", "SWIMRING_TAG"),
             ("SWIMRING_LOG_LEVEL", "SWIMRING_LOG"),
             ("SWIMRING_NODE_NAME", "SWIMRING_NAME"),

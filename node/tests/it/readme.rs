@@ -261,3 +261,10 @@ fn an_instance_on_all_addresses_says_without_a_log_that_its_start_waits_for_a_se
     let shell = laptop.shell(".", &format!("{variables} hello 127.0.0.1:0"));
     wait_until("the file is named", || shell.output().contains("absent-seeds"));
 }
+
+#[test]
+fn an_instance_warns_of_a_misspelt_variable_without_a_log() {
+    let laptop = Laptop::new();
+    let shell = laptop.shell(".", "SWIMRING_DEV=1 SWIMRING_MAJORTY=1 hello");
+    wait_until("the variable is named", || shell.output().contains("did you mean SWIMRING_MAJORITY?"));
+}

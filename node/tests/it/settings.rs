@@ -26,6 +26,11 @@ fn values_are_saved_where_the_setting_means() {
     assert_eq!(saving_node(&testbed, "~/volume").get("key").as_deref(), Some("value"));
     assert_eq!(saving_node(&testbed, "false").get("key"), None);
     assert_eq!(fs::read_dir(testbed.path.join("cwd")).unwrap().count(), 0);
+
+    // What an operator leaves behind who moves `*.values` to the right place.
+    fs::create_dir_all(testbed.path.join("cwd/~/volume")).unwrap();
+    testbed.write("cwd/~/volume/values.lock", "");
+    assert_eq!(saving_node(&testbed, "~/volume").get("key").as_deref(), Some("value"));
 }
 
 #[test]

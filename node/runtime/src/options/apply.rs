@@ -107,6 +107,11 @@ impl NodeOptions {
             let text = "with --majority, set --expect to the number of nodes: otherwise a single new node is a majority of its own";
             warnings.push(text.into());
         }
+        if self.weight > 0 && (self.max_memory == Some(0) || self.max_entries == Some(0)) {
+            warnings.push(
+                "0 for --max-memory or --max-entries does not mean unlimited: the node refuses all values".into(),
+            );
+        }
         if self.dev_cluster.is_some() && !self.dev {
             warnings.push("--dev-cluster has no effect without --dev".into());
         }

@@ -86,7 +86,7 @@ fn counts_as_unset(row: &Row, text: &str) -> bool {
 fn split(row: &Row, text: &OsStr) -> Vec<OsString> {
     let Some(list) = text.to_str().filter(|_| row.form == Form::CommaSeparated) else { return vec![text.into()] };
     let list = if row.kind == Kind::Word { bare(list) } else { unquoted(list) };
-    list.split(',').map(OsString::from).collect()
+    list.trim_end_matches(',').split(',').map(OsString::from).collect()
 }
 
 impl Setting {
@@ -95,6 +95,7 @@ impl Setting {
         let mut warnings = Vec::new();
         if self.texts.len() > 1 && !self.row.takes_several() {
             warnings.push(format!("{} takes one value, so only the first of the list counts", self.spelling()));
+            self.texts.truncate(1);
         }
         for text in std::mem::take(&mut self.texts) {
             let Some(unicode) = text.to_str() else {

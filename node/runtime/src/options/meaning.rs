@@ -12,13 +12,13 @@ use super::text_file;
 use crate::transport::certs::contains_token;
 
 /// What scripts and templates print for a value that is missing.
-const PLACEHOLDERS: [&str; 6] = ["none", "null", "nil", "undefined", "<nil>", "<no value>"];
+const PLACEHOLDERS: [&str; 8] = ["[]", "{}", "none", "null", "nil", "undefined", "<nil>", "<no value>"];
 
 /// The facts that the meaning of a path depends on.
 pub struct Machine {
     home: Option<PathBuf>,
-    /// Whether there is a file, or a directory with files.
-    is_in_use: fn(&Path) -> bool,
+    /// See [`text_file::is_in_use`].
+    is_in_use: fn(&Path, &str) -> bool,
 }
 
 impl Machine {
@@ -28,7 +28,7 @@ impl Machine {
 
     /// A machine without files, so that a plan means the same everywhere.
     pub fn simulated() -> Self {
-        Self { home: Some("/home".into()), is_in_use: |_| false }
+        Self { home: Some("/home".into()), is_in_use: |_, _| false }
     }
 }
 
@@ -50,9 +50,10 @@ pub(super) fn meaning_of(text: &str, kind: Kind, source: Source, machine: &Machi
     match kind {
         Kind::Word => Meaning::Value(bare(text).into()),
         Kind::Text => of_text(text),
+        Kind::Tag => of_tag(text),
         Kind::Password => of_password(text),
-        Kind::Path => keeping_files(text, of_path(text, machine), machine),
-        Kind::SaveDirectory => keeping_files(text, of_save_directory(text, source, machine), machine),
+        Kind::Path => keeping_files(text, of_path(text, machine), "", machine),
+        Kind::SaveDirectory => keeping_files(text, of_save_directory(text, source, machine), ".values", machine),
     }
 }
 
@@ -77,7 +78,7 @@ fn truth_of(text: &str) -> Option<bool> {
 }
 
 fn has_unexpanded_variable(text: &str) -> bool {
-    text.starts_with('$') || ["/$", "=$", "${", "$(", "{{"].iter().any(|sign| text.contains(sign))
+    text.starts_with(['$', '%', '`']) || ["/$", "=$", "${", "$(", "{{"].iter().any(|sign| text.contains(sign))
 }
 
 /// What a template or a file of variables has probably done wrong.
@@ -101,6 +102,18 @@ fn of_text(text: &str) -> Meaning {
         Some(mistake) => Meaning::Doubtful { value, doubt: format!("is used as it is, although {mistake}") },
         None => Meaning::Value(value),
     }
+}
+
+/// Other programs read tags, so a doubtful one stays as it is.
+fn of_tag(text: &str) -> Meaning {
+    let tag = unquoted(text);
+    let value = tag.split_once('=').map_or("", |(_, value)| value);
+    let has_second_tag = value.split([' ', ';']).skip(1).any(|word| word.contains('='));
+    if !tag.starts_with(['[', '{']) && !has_outer_quote(value) && !has_second_tag {
+        return of_text(text);
+    }
+    let doubt = "keeps quotes, brackets and spaces as part of a tag; a list of tags is written a=1,b=2";
+    Meaning::Doubtful { value: tag.into(), doubt: doubt.into() }
 }
 
 /// A password never changes, because clients may have been given the same text.
@@ -146,8 +159,8 @@ fn mistake_in_path(path: &str) -> Option<&'static str> {
 /// `save` sounds like a switch, and Redis has a setting of this name that takes numbers.
 fn of_save_directory(text: &str, source: Source, machine: &Machine) -> Meaning {
     let word = bare(text);
-    // Scripts that number their nodes write `--save 1`.
-    let may_be_switch = source != Source::CommandLine && matches!(word, "0" | "1");
+    // Scripts that name directories after their nodes write `--save 1` or `--save f`.
+    let may_be_switch = source != Source::CommandLine && matches!(word, "0" | "1" | "y" | "Y" | "n" | "N");
     let is_of_redis = word.contains(' ') && word.split_whitespace().all(|number| number.parse::<u64>().is_ok());
     if truth_of(word) == Some(false) {
         Meaning::Off
@@ -159,15 +172,20 @@ fn of_save_directory(text: &str, source: Source, machine: &Machine) -> Meaning {
 }
 
 /// Releases up to 0.1.4 took each path literally. Their files stay in use, or an upgrade would lose the values.
-fn keeping_files(text: &str, meaning: Meaning, machine: &Machine) -> Meaning {
-    if meaning == Meaning::Value(text.into()) || !(machine.is_in_use)(Path::new(text)) {
+/// Only files with this `ending` count.
+fn keeping_files(text: &str, meaning: Meaning, ending: &str, machine: &Machine) -> Meaning {
+    let is_in_use = |path: &Path| (machine.is_in_use)(path, ending);
+    if meaning == Meaning::Value(text.into()) || !is_in_use(text.as_ref()) {
         return meaning;
     }
     let literal = Path::new(".").join(text);
-    let doubt = format!(
-        "is taken literally as the path {literal:?}, because there are files already; if you meant something else, \
-         stop the node, move the files, and correct the setting"
-    );
+    let advice = match meaning {
+        Meaning::Value(meant) if is_in_use(meant.as_ref()) => {
+            format!("the files in {meant:?} are not used, so write the plain path of the right ones")
+        }
+        _ => "if you meant something else, stop the node, move the files, and correct the setting".into(),
+    };
+    let doubt = format!("is taken literally as the path {literal:?}, because there are files already; {advice}");
     Meaning::Doubtful { value: text.into(), doubt }
 }
 
@@ -221,11 +239,19 @@ mod tests {
 
     #[test]
     fn files_under_a_mistaken_name_stay_in_use() {
-        let machine = Machine { is_in_use: |_| true, ..Machine::simulated() };
+        let machine = Machine { is_in_use: |_, _| true, ..Machine::simulated() };
         for text in UNCLEAR.into_iter().chain(["false", "\"/data\"", "~/values", "/data\r", "\"\""]) {
             assert!(matches!(of_save(text, &machine), Meaning::Doubtful { value, .. } if value == text), "{text}");
         }
         assert_eq!(of_save("/data", &machine), Meaning::Value("/data".into()));
+    }
+
+    #[test]
+    fn a_list_of_tags_in_another_syntax_causes_a_warning() {
+        for text in ["a=\"1\"", "[\"a=1\"", "{a=1}", "a=1 b=2", "a=1;b=2", "a=${B}"] {
+            assert!(matches!(of_tag(text), Meaning::Doubtful { value, .. } if value == text), "{text}");
+        }
+        assert_eq!(of_tag("'note=a=b or c'"), Meaning::Value("note=a=b or c".into()));
     }
 
     #[test]

@@ -31,6 +31,10 @@ fn described<T: Display>(range: &RangeInclusive<T>) -> String {
 
 fn exact(text: &str) -> Option<u64> {
     let text = bare(text);
+    // In many countries, `1.000` is a thousand.
+    if text.ends_with(".000") {
+        return None;
+    }
     text.parse().ok().or_else(|| decimal(text).filter(|number| number.fract() == 0.0).map(|number| number as u64))
 }
 
@@ -117,7 +121,7 @@ mod tests {
         {
             assert_eq!(whole(0..=u64::MAX)(text), Ok(number), "{text}");
         }
-        for text in ["", "1.5", "-1", "inf", "1e300", "five", "0x5", "1e+07"] {
+        for text in ["", "1.5", "1.000", "-1", "inf", "1e300", "five", "0x5", "1e+07"] {
             assert!(whole(0..=1_000_000_u32)(text).is_err(), "{text}");
         }
         assert_eq!(whole(0..=u64::MAX)("18446744073709551615"), Ok(u64::MAX));

@@ -45,6 +45,7 @@ pub enum Kind {
     #[default]
     Word,
     Text,
+    Tag,
     Password,
     Path,
     SaveDirectory,

@@ -32,7 +32,16 @@ pub fn redact(text: String) -> String {
     let text = hide(text, &secrets);
     // A token may also come from the configuration file.
     let words = text.split_inclusive(char::is_whitespace);
-    words.map(|word| if contains_token(word) { format!("{HIDDEN} ") } else { word.to_owned() }).collect()
+    words.map(|word| if contains_token(word) { format!("{HIDDEN} ") } else { without_login(word) }).collect()
+}
+
+/// Users give a URL such as `redis://:PASSWORD@HOST` where an address belongs.
+fn without_login(word: &str) -> String {
+    let Some((scheme, rest)) = word.split_once("://") else { return word.into() };
+    match rest.rsplit_once('@') {
+        Some((_, host)) => format!("{scheme}://…@{host}"),
+        None => word.into(),
+    }
 }
 
 /// Whether a value looks like a key or a token: long, with letters and digits mixed at random. The path of an
@@ -73,6 +82,11 @@ fn hide(mut text: String, secrets: &[String]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_password_in_a_url_is_hidden() {
+        assert_eq!(redact("not 'redis://:se@same@a:1' or http://b".into()), "not 'redis://…@a:1' or http://b");
+    }
 
     #[test]
     fn tokens_and_keys_look_like_secrets_but_paths_and_addresses_do_not() {

@@ -11,7 +11,7 @@ use super::given::{Given, InvalidValue, Setting};
 use super::numbers::{seconds, size, whole};
 use super::parsers::{address, password, seeds, switch, tag};
 use super::row::Form::{AnyText, CommaSeparated, Repeated, Switch};
-use super::row::Kind::{Password, Path, SaveDirectory, Text};
+use super::row::Kind::{Password, Path, SaveDirectory, Tag, Text};
 use super::row::Row;
 use super::row::Scope::{AllNodes, FrontDoor, Store};
 use super::seed_file;
@@ -148,10 +148,10 @@ table! {
     state: Option<PathBuf> = path() { value: "DIR", kind: Path, scope: AllNodes }
     /// Tag that other members see, as KEY=VALUE; can be repeated. SWIMRING_TAG takes several, separated by commas
     tag: Vec<(String, String)> = list(tag)
-        { value: "TAGS", kind: Text, form: Repeated, variable: None, field: None, scope: AllNodes }
+        { value: "TAGS", kind: Tag, form: Repeated, variable: None, field: None, scope: AllNodes }
     /// The tags of the variable or the file. Only there do commas separate tags
     environment_tags: Vec<(String, String)> = list(tag) {
-        value: "TAGS", kind: Text, form: CommaSeparated, is_hidden: true, variable: "SWIMRING_TAG",
+        value: "TAGS", kind: Tag, form: CommaSeparated, is_hidden: true, variable: "SWIMRING_TAG",
         field: "tag", scope: AllNodes
     }
     /// Share of the keys relative to other nodes, from 0 (none: the node forwards all calls) to 1024

@@ -30,10 +30,10 @@ pub(crate) fn read_bytes(path: &Path) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Whether there is a file, or a directory with files.
-pub(super) fn is_in_use(path: &Path) -> bool {
+/// Whether there is a file, or a directory with a file whose name has this ending.
+pub(super) fn is_in_use(path: &Path, ending: &str) -> bool {
     match path.read_dir() {
-        Ok(mut entries) => entries.next().is_some(),
+        Ok(entries) => entries.flatten().any(|entry| entry.file_name().to_string_lossy().ends_with(ending)),
         Err(_) => path.exists(),
     }
 }

@@ -116,13 +116,18 @@ pub fn is_blank(value: &str) -> bool {
 /// the value holds seeds.
 pub fn unused_variables(set: &BTreeMap<String, String>, own: &[String], all: &[String]) -> Vec<UnusedVariable> {
     let takes_seeds = own.iter().any(|name| name == SEED);
-    let ours = set.iter().filter(|(name, _)| name.to_uppercase().starts_with(PREFIX) && !own.contains(name));
+    let ours = set.iter().filter(|(name, _)| intended_name(name).starts_with(PREFIX) && !own.contains(name));
     let ours = ours.filter(|(name, _)| !is_service_link(name, set)).map(|(name, value)| UnusedVariable {
         name: name.clone(),
         suggestion: suggestion(name, own).or_else(|| suggestion(name, all)),
         holds_seeds: seeds_in(value).next().is_some() && seeds_in(value).all(is_seed),
     });
     ours.filter(|unused| !all.contains(&unused.name) || takes_seeds && unused.holds_seeds).collect()
+}
+
+/// In upper case, and without what a file of variables may have put before it.
+pub fn intended_name(name: &str) -> String {
+    name.trim_start_matches('\u{feff}').trim().trim_start_matches("export ").to_uppercase()
 }
 
 /// Whether Kubernetes has set this variable for a service. A service called `swimring` sets SWIMRING_SERVICE_HOST,
@@ -135,7 +140,7 @@ pub fn is_service_link(name: &str, set: &BTreeMap<String, String>) -> bool {
 
 /// The variable in `known` that was probably meant by `name`.
 fn suggestion(name: &str, known: &[String]) -> Option<String> {
-    let name = name.to_uppercase();
+    let name = intended_name(name);
     let words = name.strip_prefix(PREFIX)?;
     let key = |known: &String| known.strip_prefix(PREFIX).unwrap_or(known).to_owned();
     // At most one wrong letter in three, and two in all: NODES must not match PRESET.

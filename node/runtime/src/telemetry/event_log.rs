@@ -97,11 +97,21 @@ macro_rules! log_event {
 
 /// Logs what the user has to see even in a program without a log, which gets it on standard error.
 pub(crate) fn tell_user(text: &str) {
+    tracing::info!("{text}");
+    print_without_log(text);
+}
+
+/// Like `tell_user`, for a warning that also goes to the journal.
+#[doc(hidden)]
+pub fn warn_user(log: &EventLog, text: &str) {
+    log_event!(log, WARN, "{text}");
+    print_without_log(text);
+}
+
+fn print_without_log(text: &str) {
     if tracing::dispatcher::get_default(|subscriber| subscriber.is::<NoSubscriber>()) {
         // Unlike `eprintln!`, this does not panic if standard error is closed.
         _ = writeln!(io::stderr(), "swimring: {text}");
-    } else {
-        tracing::info!("{text}");
     }
 }
 

@@ -2,7 +2,8 @@
 //! neither the ports nor the locks of the node, which may still be running with its old configuration.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{SocketAddr, UdpSocket};
+use std::ops::Range;
 use std::os::unix::fs::FileTypeExt;
 use std::path::Path;
 
@@ -17,6 +18,8 @@ use super::args::NodeArgs;
 use super::passed_listeners::Service;
 use super::{addresses, known_state_directory, listeners, start_failure, validation};
 use crate::command::{Failure, REFUSED, WRONG_USAGE, client_runtime};
+
+const PRIVILEGED_PORTS: Range<u16> = 1..1_024;
 
 /// Fails with the exit code of the node. Only the credentials may be missing, because they seldom are in the file.
 pub(in crate::command) fn dry_run(mut args: NodeArgs) -> Result<(), Failure> {
@@ -68,12 +71,19 @@ fn check_addresses(services: &[Service]) -> anyhow::Result<()> {
         let Some(address) = *address else { continue };
         let is_here = address.ip().is_unspecified() || OperatingSystem.has_address(address.ip());
         ensure!(is_here, "--{name}: this machine does not have the address {}", address.ip());
+        ensure!(!is_forbidden(address), "--{name}: this user may not listen on the port {}", address.port());
         let collides = |earlier: &&Service| earlier.address.is_some_and(|earlier| overlap(earlier, address));
         if let Some(earlier) = services[..index].iter().find(collides) {
             bail!("--{} and --{name} both have the port {}: change one", earlier.name, address.port());
         }
     }
     Ok(())
+}
+
+/// Only an attempt shows what capabilities and the system's settings allow. They are the same for UDP and TCP.
+fn is_forbidden(address: SocketAddr) -> bool {
+    let is_denied = |problem: io::Error| problem.kind() == io::ErrorKind::PermissionDenied;
+    PRIVILEGED_PORTS.contains(&address.port()) && UdpSocket::bind(address).is_err_and(is_denied)
 }
 
 fn overlap(one: SocketAddr, other: SocketAddr) -> bool {
@@ -97,8 +107,10 @@ fn check_socket(path: &Path, state: Option<&Path>) -> anyhow::Result<()> {
 /// Whether this user can write to a directory, or create it.
 fn check_directory(path: &Path) -> io::Result<()> {
     let path = std::path::absolute(path)?;
-    let existing = path.ancestors().find(|ancestor| ancestor.exists()).unwrap_or(&path);
-    if !existing.is_dir() {
+    let is_missing =
+        |path: &Path| path.symlink_metadata().is_err_and(|problem| problem.kind() == io::ErrorKind::NotFound);
+    let existing = path.ancestors().find(|ancestor| !is_missing(ancestor)).unwrap_or(&path);
+    if !existing.metadata()?.is_dir() {
         return Err(io::ErrorKind::NotADirectory.into());
     }
     Ok(rustix::fs::access(existing, Access::WRITE_OK | Access::EXEC_OK)?)

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use swimring_runtime::options::variables::{OF_OTHER_COMMANDS, is_service_link, nearest, of_nodes};
+use swimring_runtime::options::variables::{OF_OTHER_COMMANDS, intended_name, is_service_link, nearest, of_nodes};
 use swimring_runtime::work::times::Times;
 
 const CRON: &str = "SWIMRING_CRON";
@@ -70,7 +70,7 @@ fn is_misnamed(name: &str, value: &str) -> bool {
 
 /// In upper case. `None` if the name does not begin with Swimring's prefix, or with a typo of it.
 fn words_after_prefix(name: &str) -> Option<Vec<String>> {
-    let name = name.to_uppercase().replace("SWIM_RING", "SWIMRING").replace("SWIMRING", "SWIMRING_");
+    let name = intended_name(name).replace("SWIM_RING", "SWIMRING").replace("SWIMRING", "SWIMRING_");
     let mut words = name.split(|letter: char| !letter.is_alphanumeric()).filter(|word| !word.is_empty());
     resembles(words.next()?, &["SWIMRING"]).then(|| words.map(String::from).collect())
 }
