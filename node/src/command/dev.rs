@@ -11,7 +11,7 @@ mod welcome;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use clap::Args;
+use clap::{Arg, Args};
 use swimring_runtime::options::numbers::whole;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -28,11 +28,32 @@ const CHECK_EVERY: Duration = Duration::from_millis(100);
 
 #[derive(Args)]
 pub(super) struct DevArgs {
-    /// Number of nodes, from 1 to 32
-    #[arg(long, env = "SWIMRING_NODES", value_name = "N", default_value_t = 3, value_parser = whole(1..=NODES_MAX))]
-    nodes: usize,
+    /// Number of nodes, from 1 to 32; by default 3, or all that have a directory in --save
+    #[arg(long, env = "SWIMRING_NODES", value_name = "N", value_parser = whole(1..=NODES_MAX))]
+    nodes: Option<usize>,
     #[command(flatten)]
     flags: NodeFlags,
+}
+
+/// Adapts the help of an option of `node` to this command.
+pub(super) fn adapt_help(option: Arg) -> Arg {
+    match option.get_id().as_str() {
+        "dev" | "name" | "admin" | "identity" | "token" | "token_file" | "seed" | "seed_file" | "advertise"
+        | "advertise_calls" => option.hide(true),
+        "http" => {
+            option.help("Address of the first node's key-value service; by default 127.0.0.1:8081, if that is free")
+        }
+        "redis" => option.help("Address of the first node's Redis port; by default 127.0.0.1:6381, if that is free"),
+        "metrics" => {
+            option.help("Address of the first node's dashboard and metrics; by default 127.0.0.1:9091, if that is free")
+        }
+        "expect" => {
+            option.help("Number of members that the cluster should have; by default --nodes").hide_default_value(true)
+        }
+        "listen" => option.hide_default_value(true),
+        "log" => option.default_value(launcher::DEFAULT_LOG),
+        _ => option,
+    }
 }
 
 pub(super) fn run(args: DevArgs) -> Result<ExitCode, Failure> {
@@ -44,7 +65,7 @@ pub(super) fn run(args: DevArgs) -> Result<ExitCode, Failure> {
         let has_terminal = terminal.is_some();
         let mut nodes = Nodes::new(launcher);
         let served = tokio::select! {
-            served = serve(&mut nodes, args.nodes, terminal.as_mut()) => served,
+            served = serve(&mut nodes, terminal.as_mut()) => served,
             () = end_signals.received(1) => Ok(()),
             _ = hangups.recv(), if has_terminal => Ok(()),
         };
@@ -60,8 +81,8 @@ pub(super) fn run(args: DevArgs) -> Result<ExitCode, Failure> {
 }
 
 /// Returns when the user quits.
-async fn serve(nodes: &mut Nodes, count: usize, terminal: Option<&mut Terminal>) -> anyhow::Result<()> {
-    nodes.start(count).await?;
+async fn serve(nodes: &mut Nodes, terminal: Option<&mut Terminal>) -> anyhow::Result<()> {
+    nodes.start().await?;
     welcome::print(nodes.launcher(), &nodes.processes(), terminal.is_some());
     let screen = nodes.launcher().screen.clone();
     let observing = observer::observe(nodes.endpoints(), &screen);

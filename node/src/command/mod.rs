@@ -191,6 +191,7 @@ struct Cli {
 #[derive(Subcommand)]
 enum Command {
     /// Run a cluster for development on this machine, until Ctrl-C; it needs no setup, and takes the options of `node`
+    #[command(mut_args(dev::adapt_help))]
     Dev(dev::DevArgs),
     /// Create and inspect certificates for a cluster and its nodes
     #[command(subcommand)]

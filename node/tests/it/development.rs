@@ -65,7 +65,7 @@ impl<'a> Project<'a> {
     }
 
     fn output(&self) -> String {
-        self.home.read("output")
+        fs::read_to_string(self.home.path.join("output")).unwrap_or_default()
     }
 
     fn wait_for(&self, text: &str) {
@@ -84,6 +84,14 @@ impl<'a> Project<'a> {
         let clusters = fs::read_dir(home.join("dev")).expect("a cluster has run").flatten();
         let names = clusters.filter_map(|cluster| cluster.file_name().to_str()?.parse().ok());
         names.map(|name| swimring_runtime::development::Registry::of(&home, name).running().len()).sum()
+    }
+}
+
+impl Drop for Project<'_> {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            eprintln!("{}", self.output());
+        }
     }
 }
 
@@ -148,6 +156,19 @@ fn keys_kill_add_restart_and_pause_nodes() {
 }
 
 #[test]
+fn restarts_that_are_typed_at_once_lose_no_value() {
+    let home = Testbed::new();
+    let project = Project::new(&home, "shop");
+    let (mut keyboard, input) = terminal().unwrap();
+    let _dev = project.dev(&["--nodes", "2"], input.into());
+    project.ask(&["put", "greeting", "hello"]);
+    keyboard.write_all(b"r1r2").unwrap();
+    project.wait_for("started n1");
+    project.wait_for("started n2");
+    assert_eq!(project.ask(&["get", "greeting"]), "hello");
+}
+
+#[test]
 fn commands_skip_a_paused_node_and_no_node_outlives_a_killed_command() {
     let home = Testbed::new();
     let project = Project::new(&home, "shop");
@@ -164,11 +185,12 @@ fn a_cluster_that_saves_has_its_values_in_the_next_session() {
     let home = Testbed::new();
     let project = Project::new(&home, "shop");
     let options = ["--majority", "--save", "values", "--save-sync"];
-    let mut dev = project.dev(&options, Stdio::null());
+    let mut dev = project.dev(&[&options[..], &["--nodes", "4"]].concat(), Stdio::null());
     project.ask(&["put", "greeting", "hello"]);
     dev.stop();
     let mut dev = project.dev(&options, Stdio::null());
     assert_eq!(project.ask(&["get", "greeting"]), "hello");
+    assert_eq!(project.count_running_nodes(), 4);
     dev.stop();
 }
 

@@ -140,7 +140,7 @@ pub enum StartError {
     /// A development node has a setting of a node in production.
     #[error(
         "the development mode is for this machine only, and cannot be combined with {setting}: remove that setting, or \
-         turn the mode off (--dev, SWIMRING_DEV, `Builder::dev`)"
+         start a regular node, without --dev, SWIMRING_DEV or `Builder::dev`"
     )]
     #[non_exhaustive]
     NotForDevelopment {
@@ -148,7 +148,9 @@ pub enum StartError {
         setting: String,
     },
     /// The private directory of a development cluster cannot be used.
-    #[error("cannot use the development cluster in {path}: {source}; to reset the cluster, remove that directory")]
+    #[error(
+        "cannot use the development cluster in {path}: {source}; remove that directory if it is damaged, or choose another place with XDG_STATE_HOME"
+    )]
     #[non_exhaustive]
     DevelopmentDirectory {
         /// The directory.

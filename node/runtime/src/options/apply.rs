@@ -103,7 +103,7 @@ impl NodeOptions {
     /// About options that are valid together, and probably a mistake.
     pub fn warnings(&self) -> Vec<String> {
         let mut warnings = Vec::new();
-        if self.majority && self.expect < 2 {
+        if self.majority && self.expect < 2 && !self.dev {
             let text = "with --majority, set --expect to the number of nodes: otherwise a single new node is a majority of its own";
             warnings.push(text.into());
         }

@@ -2,13 +2,13 @@
 
 use std::ffi::OsString;
 use std::net::{SocketAddr, TcpListener};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 use anyhow::Context;
 use swimring::Name;
 use swimring::system::{OperatingSystem, System};
-use swimring_runtime::development::{ANY_PORT, Project, Registry};
+use swimring_runtime::development::{ANY_PORT, Project, Registry, name_of};
 use swimring_runtime::options::given::{Given, Setting, Source};
 use swimring_runtime::options::parsers::{address, switch};
 use swimring_runtime::options::row::Form;
@@ -16,11 +16,14 @@ use swimring_runtime::options::table::{LogFormat, ROWS};
 use tokio::process::Command;
 
 use super::logs;
+use super::nodes::NODES_MAX;
 use crate::command::child_node::{ChildNode, Listening, node_command};
 use crate::command::node::{NodeArgs, NodeFlags, dry_run, explain};
 use crate::command::screen::Screen;
 use crate::command::{Failure, REFUSED, WRONG_USAGE, own_program};
 
+const DEFAULT_NODES: usize = 3;
+pub(super) const DEFAULT_LOG: &str = "error";
 /// The options that each node chooses for itself.
 const CHOSEN_BY_NODES: [&str; 2] = ["name", "admin"];
 /// The options that have had their effect in this process.
@@ -44,6 +47,8 @@ pub(super) struct Launcher {
     /// Found once, because Linux forgets the path when a new build replaces the file.
     pub(super) program: PathBuf,
     pub(super) registry: Registry,
+    /// How many nodes start at first.
+    pub(super) nodes: usize,
     /// Whether the user has named the cluster, so that commands have to name it too.
     pub(super) is_cluster_named: bool,
     pub(super) saves: bool,
@@ -63,20 +68,23 @@ pub(super) struct Launch<'a> {
 }
 
 impl Launcher {
-    pub(super) fn new(NodeFlags(mut given): NodeFlags, nodes: usize) -> Result<Self, Failure> {
+    pub(super) fn new(NodeFlags(mut given): NodeFlags, wanted_nodes: Option<usize>) -> Result<Self, Failure> {
         if let Some(setting) = CHOSEN_BY_NODES.map(|id| given.setting(id)).iter().find(|setting| setting.is_given()) {
             let option = setting.spelling();
             let text = format!("{option} is for a single node: leave it out, or run `swimring node --dev`");
             return Err(Failure(WRONG_USAGE, text));
         }
         given.set("dev", Source::CommandLine, ["true"]);
+        let parse =
+            |given: &Given| NodeArgs::parse(given.clone()).map_err(|invalid| Failure(WRONG_USAGE, explain(invalid)));
+        let nodes = count_nodes(wanted_nodes, parse(&given)?.options.save.as_deref());
         // These defaults differ from those of `node`.
-        for (id, text) in [("expect", &*nodes.to_string()), ("log", "error")] {
+        for (id, text) in [("expect", &*nodes.to_string()), ("log", DEFAULT_LOG)] {
             if !given.setting(id).is_given() {
                 given.set(id, Source::CommandLine, [text]);
             }
         }
-        let args = NodeArgs::parse(given.clone()).map_err(|invalid| Failure(WRONG_USAGE, explain(invalid)))?;
+        let args = parse(&given)?;
         for warning in &args.warnings {
             errln!("swimring: {warning}");
         }
@@ -86,6 +94,7 @@ impl Launcher {
         let launcher = Self {
             program: own_program().map_err(Failure::with(REFUSED))?,
             registry,
+            nodes,
             is_cluster_named: args.options.dev_cluster.is_some(),
             saves: args.options.save.is_some(),
             is_json,
@@ -97,12 +106,27 @@ impl Launcher {
     }
 
     pub(super) async fn launch(&self, launch: &Launch<'_>) -> anyhow::Result<ChildNode> {
-        let usual = |service: &DefaultService| usual_address(service, launch).unwrap_or(ANY_PORT);
+        let usual = |service: &DefaultService| self.usual_address(service, launch).unwrap_or(ANY_PORT);
         match self.spawn(self.command(launch, usual)?).await {
             Ok(node) => Ok(node),
             // Another program may have taken a port meanwhile. Any other cause shows again.
             Err(_) => self.spawn(self.command(launch, |_| ANY_PORT)?).await,
         }
+    }
+
+    /// The address that the service had before, or its usual one. `None` if that is taken.
+    fn usual_address(&self, service: &DefaultService, launch: &Launch<'_>) -> Option<SocketAddr> {
+        let first = SocketAddr::new(ANY_PORT.ip(), service.first_port);
+        let address = launch.before.and_then(service.address_in).or_else(|| raised(first, launch.index))?;
+        (!self.is_reserved(address.port()) && TcpListener::bind(address).is_ok()).then_some(address)
+    }
+
+    /// Whether an option gives this port to some node, or to the user's application.
+    fn is_reserved(&self, port: u16) -> bool {
+        let rows = ROWS.iter().filter(|row| row.is_address_to_listen_on() || row.id == "app");
+        let texts = rows.flat_map(|row| &self.given.setting(row.id).texts);
+        let firsts = texts.filter_map(|text| address(text.to_str()?).ok());
+        firsts.filter_map(|first| port.checked_sub(first.port())).any(|distance| usize::from(distance) < NODES_MAX)
     }
 
     fn command(
@@ -149,11 +173,17 @@ fn registry_of(cluster: Option<Name>) -> anyhow::Result<Registry> {
     Ok(Registry::of(&home, cluster))
 }
 
-/// The address that the service had before, or its usual one. `None` if that is taken.
-fn usual_address(service: &DefaultService, launch: &Launch<'_>) -> Option<SocketAddr> {
-    let first = SocketAddr::new(ANY_PORT.ip(), service.first_port);
-    let address = launch.before.and_then(service.address_in).or_else(|| raised(first, launch.index))?;
-    TcpListener::bind(address).is_ok().then_some(address)
+/// A cluster that starts from saved values waits for all nodes that have some.
+fn count_nodes(wanted: Option<usize>, save: Option<&Path>) -> usize {
+    let has_saved = |number: &usize| save.is_some_and(|save| save.join(name_of(*number).as_str()).is_dir());
+    let saved = (1..=NODES_MAX).rfind(has_saved).unwrap_or(0);
+    let nodes = wanted.unwrap_or(DEFAULT_NODES.max(saved));
+    if nodes < saved {
+        errln!(
+            "swimring: --save has the values of {saved} nodes, so the cluster may wait for them: use --nodes {saved}, or another directory"
+        );
+    }
+    nodes
 }
 
 /// Port 0 stays, because it stands for any free port.

@@ -1,9 +1,10 @@
 //! The processes of `swimring dev`, and what the user has done to each.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
 use rustix::process::Signal;
+use swimring::server::overview::Status;
 use swimring_runtime::development::{name_of, number_of};
 use tokio::sync::watch;
 
@@ -15,11 +16,16 @@ use crate::command::child_node::{AdminClient, ChildNode, wait_for_agreement};
 pub(super) const NODES_MAX: usize = 32;
 /// How long the addresses are held back while the cluster forms. After that, the user learns what it waits for.
 const FORMING_MAX: Duration = Duration::from_secs(10);
+/// Short, because keys wait meanwhile.
+const AGREEMENT_CHECKED_FOR: Duration = Duration::from_millis(500);
+const GAPS_CHECKED_EVERY: Duration = Duration::from_millis(200);
 
 #[derive(Copy, Clone, PartialEq, Eq)]
 enum Stage {
     Running,
     Paused,
+    /// It runs until the restart of another node is over. If all left at once, no node would take the values.
+    AwaitingRestart,
     /// It leaves gracefully, and then starts again.
     Restarting,
     Ended,
@@ -33,13 +39,15 @@ struct Node {
 pub(super) struct Nodes {
     launcher: Launcher,
     all: Vec<Node>,
+    /// When the latest process has started.
+    started_at: Instant,
     /// Those of the nodes that run.
     endpoints: watch::Sender<Vec<AdminClient>>,
 }
 
 impl Nodes {
     pub(super) fn new(launcher: Launcher) -> Self {
-        Self { launcher, all: Vec::new(), endpoints: watch::Sender::default() }
+        Self { launcher, all: Vec::new(), started_at: Instant::now(), endpoints: watch::Sender::default() }
     }
 
     pub(super) fn launcher(&self) -> &Launcher {
@@ -62,13 +70,30 @@ impl Nodes {
         self.endpoints.subscribe()
     }
 
-    pub(super) async fn start(&mut self, count: usize) -> anyhow::Result<()> {
-        for _ in 0..count {
+    pub(super) async fn start(&mut self) -> anyhow::Result<()> {
+        let others = Vec::from_iter(self.launcher.registry.running().iter().map(|node| node.name.to_string()));
+        if !others.is_empty() {
+            self.say(&format!(
+                "joining the nodes that run already ({}); --dev-cluster NAME starts another cluster",
+                others.join(", ")
+            ));
+        }
+        for _ in 0..self.launcher.nodes {
             self.launch_new(None).await?;
         }
-        match tokio::time::timeout(FORMING_MAX, wait_for_agreement(&self.processes())).await {
+        match tokio::time::timeout(FORMING_MAX, self.wait_until_formed()).await {
             Ok(agreed) => agreed.context("a node has failed while the cluster formed")?,
             Err(_) => self.say("the cluster is not ready yet"),
+        }
+        Ok(())
+    }
+
+    /// After a start from saved values, ready nodes may still lack some of them.
+    async fn wait_until_formed(&self) -> anyhow::Result<()> {
+        wait_for_agreement(&self.processes()).await?;
+        let has_gaps = |status: Status| status.problems.iter().any(|problem| problem.kind == "gaps");
+        while self.launcher.saves && has_gaps(self.all[0].process.admin.get("/cluster").await?) {
+            tokio::time::sleep(GAPS_CHECKED_EVERY).await;
         }
         Ok(())
     }
@@ -87,6 +112,7 @@ impl Nodes {
     async fn launch_new(&mut self, name: Option<&str>) -> anyhow::Result<()> {
         let process = self.launcher.launch(&Launch { index: self.all.len(), name, before: None }).await?;
         self.all.push(Node { process, stage: Stage::Running });
+        self.started_at = Instant::now();
         self.publish_endpoints();
         Ok(())
     }
@@ -97,6 +123,7 @@ impl Nodes {
         let process = self.launcher.launch(&launch).await.with_context(|| format!("{} does not start", last.name()))?;
         welcome::print_started(&self.launcher, &process);
         self.all[index] = Node { process, stage: Stage::Running };
+        self.started_at = Instant::now();
         self.publish_endpoints();
         Ok(())
     }
@@ -114,7 +141,7 @@ impl Nodes {
                 *stage = Stage::Ended;
                 format!("killed {name} with SIGKILL; r{number} starts it again")
             }
-            (_, Stage::Restarting) => bail!("{name} is still handing over its keys"),
+            (_, Stage::AwaitingRestart | Stage::Restarting) => bail!("{name} is being restarted"),
             (Action::PauseOrResume, Stage::Running) => {
                 process.signal(Signal::STOP)?;
                 *stage = Stage::Paused;
@@ -126,9 +153,9 @@ impl Nodes {
                 format!("resumed {name}")
             }
             (Action::Restart, Stage::Running | Stage::Paused) => {
-                ask_to_leave(process)?;
-                *stage = Stage::Restarting;
-                format!("restarting {name} gracefully, as in a deploy")
+                process.signal(Signal::CONT)?;
+                *stage = Stage::AwaitingRestart;
+                format!("restarting {name} gracefully; as in a deploy, nodes restart one at a time")
             }
         };
         self.say(&done);
@@ -136,7 +163,7 @@ impl Nodes {
         Ok(())
     }
 
-    /// Reports the processes that have ended, and completes restarts.
+    /// Reports the processes that have ended, and advances restarts.
     pub(super) async fn follow_exits(&mut self) -> anyhow::Result<()> {
         for index in 0..self.all.len() {
             let node = &mut self.all[index];
@@ -148,12 +175,31 @@ impl Nodes {
                         self.say(&format!("{problem:#}"));
                     }
                 }
-                Stage::Running | Stage::Paused => {
+                Stage::Running | Stage::Paused | Stage::AwaitingRestart => {
                     self.launcher.screen.say(&format!("{} has ended ({status})", node.process.name()));
                     self.publish_endpoints();
                 }
             }
         }
+        self.begin_next_restart().await
+    }
+
+    async fn begin_next_restart(&mut self) -> anyhow::Result<()> {
+        let Some(index) = self.all.iter().position(|node| node.stage == Stage::AwaitingRestart) else { return Ok(()) };
+        if self.all.iter().any(|node| node.stage == Stage::Restarting) {
+            return Ok(());
+        }
+        // A node that has just started takes no values yet.
+        if self.started_at.elapsed() < FORMING_MAX {
+            let running = Vec::from_iter(self.running());
+            let agreed = tokio::time::timeout(AGREEMENT_CHECKED_FOR, wait_for_agreement(&running)).await;
+            if !matches!(agreed, Ok(Ok(()))) {
+                return Ok(());
+            }
+        }
+        ask_to_leave(&self.all[index].process)?;
+        self.all[index].stage = Stage::Restarting;
+        self.publish_endpoints();
         Ok(())
     }
 
@@ -183,9 +229,13 @@ impl Nodes {
         Ok(())
     }
 
+    fn running(&self) -> impl Iterator<Item = &ChildNode> {
+        let running = self.all.iter().filter(|node| matches!(node.stage, Stage::Running | Stage::AwaitingRestart));
+        running.map(|node| &node.process)
+    }
+
     fn publish_endpoints(&self) {
-        let running = self.all.iter().filter(|node| node.stage == Stage::Running);
-        self.endpoints.send_replace(running.map(|node| node.process.admin.clone()).collect());
+        self.endpoints.send_replace(self.running().map(|node| node.admin.clone()).collect());
     }
 
     fn say(&self, text: &str) {
