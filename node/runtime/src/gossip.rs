@@ -323,14 +323,11 @@ impl Driver {
 
     /// Handles an input and others that wait, up to a limit. Returns false if the driver has to end.
     fn handle_batch(&mut self, first: Option<Input>, inputs: &mut mpsc::Receiver<Input>) -> bool {
-        let Some(mut input) = first else { return false };
-        for _ in 0..BATCH_MAX {
+        let Some(first) = first else { return false };
+        let waiting = std::iter::from_fn(|| inputs.try_recv().ok());
+        for input in std::iter::once(first).chain(waiting).take(BATCH_MAX) {
             if !self.handle(input) {
                 return false;
-            }
-            match inputs.try_recv() {
-                Ok(next) => input = next,
-                Err(_) => break,
             }
         }
         true

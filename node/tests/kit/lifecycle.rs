@@ -296,3 +296,14 @@ fn no_call_fails_while_a_node_leaves_under_load() {
         assert!(failures.is_empty(), "{failures:?}");
     });
 }
+
+#[test]
+fn no_request_to_the_gossip_thread_is_lost_in_a_burst() {
+    crate::seeds(0..1).run(async |sim| {
+        const CHANGES: u16 = 300;
+        let node = Pair::start(&sim, echoing).await.one;
+        let changes = (0..CHANGES).map(|_| node.update_profile(|profile| profile.weight += 1));
+        futures_util::future::try_join_all(changes).await.unwrap();
+        node.update_profile(|profile| assert_eq!(profile.weight, 1 + CHANGES)).await.unwrap();
+    });
+}
