@@ -6,6 +6,18 @@ fail() {
     exit 1
 }
 
+# need PACKAGE COMMAND...: installs the Debian package unless the command succeeds.
+need() {
+    local package=$1 as_root=()
+    shift
+    "$@" &>/dev/null && return
+    echo "installing $package"
+    [ "$EUID" = 0 ] || as_root=(sudo --non-interactive)
+    "${as_root[@]}" apt-get update -qq
+    "${as_root[@]}" env DEBIAN_FRONTEND=noninteractive apt-get install -qq --no-install-recommends "$package"
+    "$@"
+}
+
 # slow_tests [PATHSPEC...]: the names of the tests that are marked as slow.
 slow_tests() {
     git grep --untracked -h -A1 -F '#[ignore = "slow"]' -- "${@:-*.rs}" | sed -En 's/.*fn ([a-z0-9_]+)\(.*/\1/p'
