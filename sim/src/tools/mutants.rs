@@ -1,5 +1,5 @@
-//! Mutants: known bugs, which are put back into a copy of the sources, one at a time. A sweep or a unit test must then fail.
-//! If none does, the rule that the mutant breaks is not tested.
+//! Mutants: known bugs, which are put back into a copy of the sources, one at a time. A sweep or a unit test must then fail
+//! where the unchanged sources pass. If none does, the rule that the mutant breaks is not tested.
 //!
 //! A mutant is a patch in `sim/mutants`. Its first line says what it breaks; a unified diff follows. An optional second line names
 //! what detects the bug if the plans of the default profile do not:
@@ -12,17 +12,23 @@
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
-use std::process::{Command, ExitCode, Output, Stdio};
-use std::time::Duration;
+use std::process::{Command, ExitCode, Output};
 
 use diffy::patch_set::{ParseOptions, PatchSet};
 use serde::Serialize;
-use serde_json::Value;
+
+use self::sweeps::{Simulator, detect};
+
+mod sweeps;
 
 /// The files and folders to copy.
 const SOURCES: [&str; 8] = ["Cargo.toml", "Cargo.lock", "membership", "ring", "forwarder", "node", "sim", "tests"];
-/// A sweep is stopped after this time. That is no detection: on a small machine, a sweep that finds nothing takes longer.
-const SWEEP_MAX: Duration = Duration::from_secs(1_800);
+/// The patch that must survive. It breaks nothing, and names a plan that correct code fails.
+const HARMLESS: &str = "harmless";
+/// Each of its seeds fails in the same way, so a few are enough.
+const HARMLESS_SEEDS_MAX: u64 = 5;
+/// The simulator without any patch, in the scratch directory.
+const CONTROL: &str = "control";
 
 /// Why a mutant could not be tried.
 #[derive(Debug, thiserror::Error)]
@@ -37,8 +43,8 @@ pub enum MutantsError {
     /// The patched sources do not compile.
     #[error("{0} does not compile:\n{1}")]
     Build(String, String),
-    /// The unit test that the patch names did not run.
-    #[error("{0}: the unit test that the patch names did not run:\n{1}")]
+    /// The unit test that the patch names did not run, or fails without the patch.
+    #[error("{0}: the unit test that the patch names did not run, or fails without the patch:\n{1}")]
     Test(String, String),
     /// The sweep printed no summary.
     #[error("{0}: the sweep ended without printing a summary")]
@@ -101,6 +107,8 @@ struct Table {
     survivors: Vec<String>,
     /// The mutants that could not be tried.
     untried: Vec<String>,
+    /// Whether the harmless patch counts as detected, so that no other detection proves anything.
+    detects_harmless: bool,
 }
 
 impl Table {
@@ -198,6 +206,10 @@ pub fn run(trial: &Trial, mutants: &[Mutant], json: bool) -> Result<ExitCode, Mu
     for name in SOURCES {
         copy(&trial.sources.join(name), &scratch.join("sources").join(name))?;
     }
+    let control = scratch.join(CONTROL);
+    if control.exists() {
+        std::fs::remove_file(&control).map_err(failed(&control))?;
+    }
     let mut table = Table::default();
     for mutant in mutants {
         let row = match attempt(trial, mutant, &scratch) {
@@ -209,6 +221,14 @@ pub fn run(trial: &Trial, mutants: &[Mutant], json: bool) -> Result<ExitCode, Mu
             }
         };
         let is_detected = row.is_some();
+        if mutant.name == HARMLESS {
+            table.detects_harmless = is_detected;
+            if !json {
+                let verdict = if is_detected { "DETECTED: this check is broken" } else { "survives, as it must" };
+                say!("{HARMLESS:<44} {verdict}");
+            }
+            continue;
+        }
         let (oracle, seeds) = row.as_ref().map_or(("MISSED", trial.seeds), |row| (&*row.oracle, row.seeds));
         if !json {
             say!("{:<44} {oracle:<9} {seeds:>5} seeds   {}", mutant.name, mutant.about);
@@ -227,27 +247,42 @@ pub fn run(trial: &Trial, mutants: &[Mutant], json: bool) -> Result<ExitCode, Mu
             say!("could not be tried: {}", table.untried.join(", "));
         }
     }
-    Ok(match (table.untried.is_empty(), table.survivors.is_empty()) {
+    Ok(match (table.untried.is_empty() && !table.detects_harmless, table.survivors.is_empty()) {
         (false, _) => ExitCode::from(4),
         (true, false) => ExitCode::from(1),
         (true, true) => ExitCode::SUCCESS,
     })
 }
 
-/// Applies the patch to the copy, runs the sweep or test, and restores the copy.
 fn attempt(trial: &Trial, mutant: &Mutant, scratch: &Path) -> Result<Option<Row>, MutantsError> {
-    let copied = scratch.join("sources");
     let changes = mutant.changes(&trial.sources)?;
-    for change in &changes {
+    let arguments: [OsString; 3] =
+        match mutant.detector.clone().unwrap_or_else(|| Detector::Profile(trial.profile.clone())) {
+            Detector::Profile(profile) => ["sweep".into(), "--profile".into(), profile.into()],
+            Detector::Plan(plan) => ["sweep".into(), "--plan".into(), trial.sources.join(plan).into()],
+            Detector::Scenarios(family) => ["scenarios".into(), "--family".into(), family.into()],
+            Detector::Test { package, name } => return test(mutant, &changes, scratch, &package, &name),
+        };
+    let simulator = |program| Simulator { program, arguments: &arguments, mutant: &mutant.name };
+    let control = simulator(build_control(mutant, scratch)?);
+    let mutated = simulator(while_patched(&changes, scratch, || build_simulator(mutant, scratch))?);
+    let seeds = if mutant.name == HARMLESS { trial.seeds.min(HARMLESS_SEEDS_MAX) } else { trial.seeds };
+    let detection = detect(&mutated, &control, 0..seeds)?;
+    Ok(detection.map(|failure| Row { mutant: mutant.name.clone(), oracle: failure.oracle, seeds: failure.seed + 1 }))
+}
+
+/// Applies the changes to the copy for the time of `work`.
+fn while_patched<T>(
+    changes: &[Change],
+    scratch: &Path,
+    work: impl FnOnce() -> Result<T, MutantsError>,
+) -> Result<T, MutantsError> {
+    let copied = scratch.join("sources");
+    for change in changes {
         write(&copied.join(&change.path), &change.after)?;
     }
-    let result = match mutant.detector.clone().unwrap_or_else(|| Detector::Profile(trial.profile.clone())) {
-        Detector::Profile(profile) => sweep(trial, mutant, scratch, ["sweep", "--profile"], profile.into()),
-        Detector::Plan(plan) => sweep(trial, mutant, scratch, ["sweep", "--plan"], trial.sources.join(plan).into()),
-        Detector::Scenarios(family) => sweep(trial, mutant, scratch, ["scenarios", "--family"], family.into()),
-        Detector::Test { package, name } => test(mutant, scratch, &package, &name),
-    };
-    for change in &changes {
+    let result = work();
+    for change in changes {
         write(&copied.join(&change.path), &change.before)?;
     }
     result
@@ -279,64 +314,46 @@ fn build(mutant: &Mutant, scratch: &Path, command: &str, arguments: &[&str]) -> 
     Ok(())
 }
 
-/// Runs the unit test that the patch names. It is an error if the test does not exist or does not run.
-fn test(mutant: &Mutant, scratch: &Path, package: &str, name: &str) -> Result<Option<Row>, MutantsError> {
-    build(mutant, scratch, "test", &["--package", package, "--lib", "--no-run"])?;
-    let output = cargo(scratch, "test", &["--package", package, "--lib", name, "--", "--exact"])?;
-    let printed = String::from_utf8_lossy(&output.stdout);
-    if printed.contains("0 passed; 1 failed") {
-        return Ok(Some(Row { mutant: mutant.name.clone(), oracle: BY_TEST.into(), seeds: 1 }));
-    }
-    if printed.contains("1 passed; 0 failed") {
-        Ok(None)
-    } else {
-        Err(MutantsError::Test(mutant.name.clone(), printed.into()))
-    }
+fn build_simulator(mutant: &Mutant, scratch: &Path) -> Result<PathBuf, MutantsError> {
+    build(mutant, scratch, "build", &["--profile", "mutant", "--package", "swimring-sim"])?;
+    Ok(scratch.join("target/mutant/swimring-sim"))
 }
 
-#[expect(
-    clippy::disallowed_methods,
-    clippy::disallowed_types,
-    reason = "the sweep of a mutant is another process, which may hang; no world sees this clock"
-)]
-fn sweep(
-    trial: &Trial,
-    mutant: &Mutant,
-    scratch: &Path,
-    command: [&str; 2],
-    source: OsString,
-) -> Result<Option<Row>, MutantsError> {
-    build(mutant, scratch, "build", &["--profile", "mutant", "--package", "swimring-sim"])?;
-    let program = scratch.join("target/mutant/swimring-sim");
-    let answer = scratch.join("answer.json");
-    let file = |path: &Path| std::fs::File::create(path).map_err(failed(path));
-    let mut child = Command::new(&program)
-        .args(command)
-        .arg(source)
-        .args(["--json", "--until-failure", "--seeds", &format!("0..{}", trial.seeds)])
-        .stdin(Stdio::null())
-        .stdout(file(&answer)?)
-        .stderr(Stdio::null())
-        .spawn()
-        .map_err(failed(&program))?;
-    let latest = std::time::Instant::now() + SWEEP_MAX;
-    while let Ok(None) = child.try_wait() {
-        if std::time::Instant::now() > latest {
-            let _ = child.kill();
-            let _ = child.wait();
-            eprintln!("swimring-sim: {}: the sweep was stopped after {SWEEP_MAX:?}, before its last seed", mutant.name);
-            return Ok(None);
-        }
-        std::thread::sleep(Duration::from_millis(50));
+/// Builds it for the first mutant that needs it. This process cannot be the control: it may have other settings or sources.
+fn build_control(mutant: &Mutant, scratch: &Path) -> Result<PathBuf, MutantsError> {
+    let control = scratch.join(CONTROL);
+    if !control.exists() {
+        std::fs::copy(build_simulator(mutant, scratch)?, &control).map_err(failed(&control))?;
     }
-    let text = std::fs::read(&answer).map_err(failed(&answer))?;
-    let answer: Value = serde_json::from_slice(&text).map_err(|_| MutantsError::Sweep(mutant.name.clone()))?;
-    let first = answer["failures"].get(0);
-    Ok(first.map(|failure| Row {
-        mutant: mutant.name.clone(),
-        oracle: failure["oracle"].as_str().unwrap_or_default().into(),
-        seeds: failure["seed"].as_u64().unwrap_or_default() + 1,
-    }))
+    Ok(control)
+}
+
+/// Runs the unit test that the patch names, first without the patch.
+fn test(
+    mutant: &Mutant,
+    changes: &[Change],
+    scratch: &Path,
+    package: &str,
+    name: &str,
+) -> Result<Option<Row>, MutantsError> {
+    const PASSED: &str = "1 passed; 0 failed";
+    const FAILED: &str = "0 passed; 1 failed";
+    let run = || {
+        build(mutant, scratch, "test", &["--package", package, "--lib", "--no-run"])?;
+        let output = cargo(scratch, "test", &["--package", package, "--lib", name, "--", "--exact"])?;
+        Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    };
+    let of_control = run()?;
+    if !of_control.contains(PASSED) {
+        return Err(MutantsError::Test(mutant.name.clone(), of_control));
+    }
+    match while_patched(changes, scratch, run)? {
+        printed if printed.contains(FAILED) => {
+            Ok(Some(Row { mutant: mutant.name.clone(), oracle: BY_TEST.into(), seeds: 1 }))
+        }
+        printed if printed.contains(PASSED) => Ok(None),
+        printed => Err(MutantsError::Test(mutant.name.clone(), printed)),
+    }
 }
 
 /// Copies only files that differ, so that Cargo rebuilds only these.
