@@ -34,3 +34,6 @@ pub(crate) fn check(history: &mut History, settings: Settings) -> Findings {
     }
     findings
 }
+
+#[cfg(test)]
+mod tests;

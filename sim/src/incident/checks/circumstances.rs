@@ -5,8 +5,10 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use crate::incident::anomalies::{SNAPSHOT_DELAY, by_key, episodes};
-use crate::incident::history::{History, Links, NodeState, Nodes, Operation, Period, Process, Snapshot, overlap};
-use crate::incident::script::{Command, DiskAction};
+use crate::incident::history::{
+    Found, History, Links, NodeState, Nodes, Operation, Period, Process, Snapshot, overlap,
+};
+use crate::incident::script::{Command, DiskAction, Verb};
 use crate::incident::settings::Settings;
 
 pub(super) struct Circumstances<'a> {
@@ -104,6 +106,33 @@ impl<'a> Circumstances<'a> {
         episodes.map(|episode| episode.start.max(period.start)..episode.end.min(period.end))
     }
 
+    /// Extends a period to the whole of the episodes that it touches.
+    pub(super) fn with_episodes(&self, period: &Period) -> Period {
+        let episodes = self.episodes.iter().filter(|episode| overlap(episode, period));
+        episodes.fold(period.clone(), |all, episode| all.start.min(episode.start)..all.end.max(episode.end))
+    }
+
+    /// The last time before this one at which the cluster was settled, and had no gap.
+    pub(super) fn last_whole_before(&self, time: Duration) -> Duration {
+        let whole = self.history.periods(|now| now.is_settled && now.nodes.iter().all(|node| !node.has_gap));
+        let before = whole.into_iter().rfind(|(period, is_whole)| *is_whole && period.start <= time);
+        before.map_or(Duration::ZERO, |(period, _)| period.end.min(time))
+    }
+
+    /// The operations that have seen the value of a key before this time, in a settled cluster and outside a gap.
+    pub(super) fn settled_reads(&self, key: usize, before: Duration) -> impl DoubleEndedIterator<Item = &'a Operation> {
+        self.operations_of(key).map(|(_, read)| read).filter(move |read| {
+            let has_seen = read.verb != Verb::Delete && matches!(read.found, Some(Found::Writes(_) | Found::Count(_)));
+            has_seen && read.time.end < before && !read.is_in_gap && self.is_settled(&read.time)
+        })
+    }
+
+    /// The period whose faults an operation may be the first to show. A settled read has shown the earlier ones.
+    pub(super) fn since_settled_read(&self, key: usize, operation: &Operation) -> Period {
+        let last = self.settled_reads(key, operation.time.start).next_back();
+        last.map_or(Duration::ZERO, |read| read.time.start)..operation.time.end
+    }
+
     pub(super) fn splits_in(&self, period: &Period) -> impl Iterator<Item = &Period> {
         self.splits.iter().filter(|split| overlap(split, period))
     }
@@ -188,6 +217,11 @@ impl<'a> Circumstances<'a> {
             |text: &str| [Command::GiveUp, Command::ResetMajority].iter().any(|command| text.contains(command.word()));
         let steps = self.history.steps.iter().filter(|step| step.has_hit && gives_up(&step.text));
         steps.flat_map(|step| &step.periods).any(|given_up| overlap(given_up, period))
+    }
+
+    /// Also counts a command from earlier in the episode in which the period begins.
+    pub(super) fn has_given_up_in_episode(&self, period: &Period) -> bool {
+        self.has_given_up(&(self.with_episodes(period).start..period.end))
     }
 
     /// The nodes that have lost their state directories in this time.

@@ -67,7 +67,7 @@ impl Voters {
 pub(super) fn check(run: &Circumstances<'_>, findings: &mut Findings) {
     for phase in run.phases.iter().filter(|phase| phase.has_faults()) {
         let late = phase.period.start + STOPS_WITHIN..phase.period.end;
-        if !late.is_empty() && !run.has_given_up(&(Duration::ZERO..late.end)) {
+        if !late.is_empty() && !run.has_given_up_in_episode(&late) {
             check_sides(run, phase, &late, findings);
         }
     }

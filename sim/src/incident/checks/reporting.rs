@@ -93,7 +93,7 @@ impl Aftermath<'_> {
         }
         let write = self.operation(loss.miss.write);
         // A loss shows only when its gap closes, which may be some episodes later.
-        let trouble = self.last_whole_before(self.episode.start).min(self.episode.start)..self.episode.end;
+        let trouble = self.run.last_whole_before(self.episode.start).min(self.episode.start)..self.episode.end;
         let at = (write.time.end + SNAPSHOT_DELAY).max(trouble.start);
         let before = &self.run.history.during(&(at..at))[0];
         let mut witnesses = before.nodes_with(|node| node.process.exists());
@@ -136,8 +136,11 @@ impl Aftermath<'_> {
         let counted = snapshots[snapshots.len() - 1].reported_lost_writes
             - self.run.history.during(&since)[0].reported_lost_writes;
         let keys = BTreeSet::from_iter(writes.iter().map(|write| self.operation(*write).key)).len();
-        let rule =
-            self.run.ends_in(&(self.last_whole_before(since.start)..self.episode.end)).next().map(|_| Rule::Forgotten);
+        let rule = self
+            .run
+            .ends_in(&(self.run.last_whole_before(since.start)..self.episode.end))
+            .next()
+            .map(|_| Rule::Forgotten);
         let first = self.run.history.describe(*first);
         if counted < keys as u64 {
             let message = || format!("{keys} keys have lost writes, such as {first}, and the nodes count {counted}");
@@ -152,13 +155,6 @@ impl Aftermath<'_> {
             Some(_) => findings.pass(Property::StatusTells),
             None => {}
         }
-    }
-
-    /// The last time before this one at which the cluster was settled, and had no gap.
-    fn last_whole_before(&self, time: Duration) -> Duration {
-        let whole = self.run.history.periods(|now| now.is_settled && now.nodes.iter().all(|node| !node.has_gap));
-        let before = whole.into_iter().rfind(|(period, is_whole)| *is_whole && period.start <= time);
-        before.map_or(Duration::ZERO, |(period, _)| period.end.min(time))
     }
 
     /// Whether certainly no write of a key has lost in a merge of this episode.

@@ -8,7 +8,7 @@ use super::linearizable::{self, Search};
 use super::loss_rules::Case;
 use crate::incident::anomalies::{EXPIRY_MARGIN, Miss, is_acknowledged_write};
 use crate::incident::findings::{Findings, Property, Rule};
-use crate::incident::history::{Found, Outcome};
+use crate::incident::history::{Found, Operation, Outcome, overlap};
 use crate::incident::script::{Kind, Verb};
 use crate::incident::settings::lifetime;
 
@@ -39,11 +39,9 @@ pub(super) fn check(run: &Circumstances<'_>, misses: &[Miss], findings: &mut Fin
     for judged in &all {
         classify(run, judged, findings);
     }
-    let with_misses: BTreeSet<usize> =
-        misses.iter().filter_map(|miss| run.history.operations[miss.write].key).collect();
     for (key, kind) in run.history.keys.iter().enumerate().filter_map(|(index, key)| Some((index, key.kind?))) {
         check_contents(run, key, kind, findings);
-        if run.settings.has_majority_rule && !with_misses.contains(&key) {
+        if run.settings.has_majority_rule {
             check_order(run, key, kind, findings);
         }
     }
@@ -101,8 +99,8 @@ fn check_contents(run: &Circumstances<'_>, key: usize, kind: Kind, findings: &mu
             findings.pass(Property::ReadsAreFresh);
         }
         match &operation.found {
-            Some(Found::HalfOf(_)) => {
-                findings.classify(Property::Atomic, ended, rule_for_half(run, key, ended), describe)
+            Some(Found::HalfOf(write)) => {
+                findings.classify(Property::Atomic, ended, rule_for_half(run, key, *write, operation), describe)
             }
             Some(Found::Count(count)) => {
                 let updates = run.operations_of(key).filter(|(other, update)| {
@@ -143,40 +141,65 @@ fn check_expiry(run: &Circumstances<'_>, reader: usize, write: usize, lifetime: 
 }
 
 /// The accounts of a transfer are merged, damaged and evicted one by one.
-fn rule_for_half(run: &Circumstances<'_>, key: usize, at: Duration) -> Option<Rule> {
-    let so_far = Duration::ZERO..at;
-    let is_full = run.settings.eviction != swimring::Eviction::None
-        || run.operations_of(key).any(|(_, other)| other.outcome == Outcome::Full);
-    if run.has_two_sides(&so_far) {
+fn rule_for_half(run: &Circumstances<'_>, key: usize, transfer: usize, reader: &Operation) -> Option<Rule> {
+    let write = &run.history.operations[transfer];
+    let is_refused = |other: &Operation| {
+        other.outcome == Outcome::Full && overlap(&other.time, &(write.time.start..reader.time.end))
+    };
+    let is_full =
+        run.settings.eviction != swimring::Eviction::None || run.operations_of(key).any(|(_, other)| is_refused(other));
+    let of_full_store = (is_full && run.settings.has_small_stores).then_some(Rule::StoreFull);
+    if run.settings.has_majority_rule || run.is_settled(&run.since_settled_read(key, reader)) {
+        return of_full_store;
+    }
+    // A gap can outlast the episode that has opened it.
+    let since = run.last_whole_before(write.time.start);
+    let written_by = if write.is_done() { write.time.end } else { reader.time.end };
+    if run.has_two_sides(&(since..written_by)) {
         Some(Rule::LaterWrite)
-    } else if !run.lost_holders(&so_far, key).is_empty() && !run.settings.has_majority_rule {
+    } else if !run.lost_holders(&(since..reader.time.end), key).is_empty() {
         Some(Rule::GapWrite)
     } else {
-        (is_full && run.settings.has_small_stores).then_some(Rule::StoreFull)
+        of_full_store
     }
 }
 
-/// Misses cover operations that follow each other. This covers concurrent ones.
+/// Misses cover operations that follow each other. This covers concurrent ones. Where no order exists, the search
+/// resumes after that episode.
 fn check_order(run: &Circumstances<'_>, key: usize, kind: Kind, findings: &mut Findings) {
-    let (property, search) = match kind {
-        Kind::Lock => (Property::LockIsExclusive, linearizable::search_lock(run.history, &run.by_key[key])),
-        Kind::Stock | Kind::Counter => {
-            (Property::Linearizable, linearizable::search_count(run.history, &run.by_key[key]))
-        }
-        _ => (Property::Linearizable, linearizable::search(run.history, &run.by_key[key])),
+    let property = if kind == Kind::Lock { Property::LockIsExclusive } else { Property::Linearizable };
+    let search = match kind {
+        Kind::Lock => linearizable::search_lock,
+        Kind::Stock | Kind::Counter => linearizable::search_count,
+        _ => linearizable::search,
     };
-    match search {
-        Search::Linearizable => findings.pass(property),
-        Search::Undecided => _ = findings.undecided.insert(run.history.keys[key].name.clone()),
-        Search::FailsAt(number) => {
-            let ended = run.history.operations[number].time.end;
-            let forgets =
-                |holder: &usize| !run.settings.syncs || run.history.disk_losses.iter().any(|loss| loss.node == *holder);
-            let lost = run.lost_holders(&(Duration::ZERO..ended), key);
-            let rule = lost.iter().any(|holders| holders.iter().all(forgets)).then_some(Rule::HoldersLost);
-            findings.classify(property, ended, rule, || {
+    let mut after = None;
+    loop {
+        let number = match search(run.history, &run.by_key[key], after) {
+            Search::Linearizable => return findings.pass(property),
+            Search::Undecided => {
+                findings.undecided.insert(run.history.keys[key].name.clone());
+                return;
+            }
+            Search::FailsAt(number) => number,
+        };
+        let operation = &run.history.operations[number];
+        let episode = run.with_episodes(&operation.time);
+        let is_judged_as_miss = run.operations_of(key).any(|(_, read)| read.is_stale && overlap(&read.time, &episode));
+        if !is_judged_as_miss {
+            findings.classify(property, operation.time.end, rule_for_disorder(run, key, operation), || {
                 format!("no order of the operations explains {}", run.history.describe(number))
             });
         }
+        assert!(after < Some(episode.end), "a resumed search fails only at a later operation");
+        after = Some(episode.end);
     }
+}
+
+fn rule_for_disorder(run: &Circumstances<'_>, key: usize, operation: &Operation) -> Option<Rule> {
+    let period = run.since_settled_read(key, operation);
+    let has_lost_files =
+        |holder: usize| run.history.disk_losses.iter().any(|loss| loss.node == holder && period.contains(&loss.at));
+    let forgets = |holder: &usize| !run.settings.syncs || has_lost_files(*holder);
+    run.lost_holders(&period, key).iter().any(|holders| holders.iter().all(forgets)).then_some(Rule::HoldersLost)
 }

@@ -1,12 +1,10 @@
 //! Shards, jobs, effects and messages run, and run once.
 
-use std::time::Duration;
-
 use super::circumstances::Circumstances;
 use super::loss_rules::has_resumed_without;
 use crate::incident::application::inbox_of;
 use crate::incident::findings::{Findings, Property, Rule};
-use crate::incident::history::{Period, Run, Task};
+use crate::incident::history::{Operation, Period, Run, Task};
 use crate::incident::impact::runs_by_task;
 use crate::incident::script::Kind;
 
@@ -66,7 +64,7 @@ fn check_shard(run: &Circumstances<'_>, runs: &[&Run], findings: &mut Findings) 
 }
 
 fn rule_of_sides(run: &Circumstances<'_>, period: &Period) -> Option<Rule> {
-    let has_given_up = run.has_given_up(&(Duration::ZERO..period.end));
+    let has_given_up = run.has_given_up_in_episode(period);
     run.has_two_sides(period).then_some(Rule::BothSides).or(has_given_up.then_some(Rule::GivenUp))
 }
 
@@ -90,18 +88,26 @@ fn check_messages(run: &Circumstances<'_>, keys: [usize; 2], findings: &mut Find
     let Some(first) = sent.get(equal).into_iter().chain(received.get(equal)).min() else {
         return findings.pass(Property::MessageArrives);
     };
-    let since = run.history.operations[*first].time.start..run.history.end;
-    let has_lost_holders = keys.iter().any(|key| !run.lost_holders(&(Duration::ZERO..since.end), *key).is_empty());
-    let rule = rule_of_sides(run, &since).or(has_lost_holders.then_some(Rule::HoldersLost));
-    let is_unsaved = keys.iter().any(|key| has_resumed_without(run, *key, &run.history.operations[*first], &since));
-    let rule = rule.or(is_unsaved.then_some(Rule::MostCrashed));
-    let rule = rule.or(run.settings.has_small_stores.then_some(Rule::StoreFull));
-    findings.classify(Property::MessageArrives, since.end, rule, || {
-        format!(
-            "{} messages were sent and {} received; they differ from {}",
-            sent.len(),
-            received.len(),
-            run.history.describe(*first)
-        )
-    });
+    // The fault that explains the first difference need not explain a later message that only one of the values has.
+    let unmatched = sent.iter().chain(received).filter(|write| sent.contains(write) != received.contains(write));
+    let last = unmatched.max().filter(|last| *last != first);
+    for &write in [first].into_iter().chain(last) {
+        let rule = rule_for_message(run, keys, &run.history.operations[write]);
+        findings.classify(Property::MessageArrives, run.history.end, rule, || {
+            let write = run.history.describe(write);
+            format!("{} messages were sent and {} received; they differ at {write}", sent.len(), received.len())
+        });
+    }
+}
+
+fn rule_for_message(run: &Circumstances<'_>, keys: [usize; 2], write: &Operation) -> Option<Rule> {
+    let since = write.time.start..run.history.end;
+    // A gap can outlast the episode that has opened it.
+    let since_whole = run.last_whole_before(since.start)..since.end;
+    let has_lost_holders = keys.iter().any(|key| !run.lost_holders(&since_whole, *key).is_empty());
+    let is_unsaved = keys.iter().any(|key| has_resumed_without(run, *key, write, &since));
+    rule_of_sides(run, &since)
+        .or(has_lost_holders.then_some(Rule::HoldersLost))
+        .or(is_unsaved.then_some(Rule::MostCrashed))
+        .or(run.settings.has_small_stores.then_some(Rule::StoreFull))
 }

@@ -1,0 +1,16 @@
+//! Written histories, in pairs: one that the checks accept, and a similar one that they reject.
+
+use self::story::{N1, N2, N3, N4, Story};
+use crate::incident::findings::{Property, Rule};
+use crate::incident::history::{Outcome, Task};
+
+mod episodes;
+mod rules;
+mod story;
+
+const DEFAULT: &str = "nodes 3";
+const SAVING: &str = "nodes 3 ; options --expect 3 --save /values";
+const MAJORITY: &str = "nodes 3 ; options --expect 3 --majority";
+const ALL: &[usize] = &[N1, N2, N3];
+/// The owner of the key and the node with its copy, while all nodes are present.
+const HOLDERS: &[usize] = &[N1, N2];

@@ -1,0 +1,81 @@
+//! A fault excuses nothing that goes wrong after the cluster has recovered from it.
+
+use super::*;
+use crate::incident::script::Kind;
+
+const RESET: &str = "run majority reset";
+
+#[test]
+fn a_partition_tears_only_its_own_transactions_and_only_in_a_merge() {
+    let apart = || Story::of(DEFAULT).kind(Kind::Transfer).at(10).partition(&[N1], &[N2, N3]);
+    let healed = || apart().update(N1, "a").settle().at(20);
+    healed().read_half_of(N1, 'a').at(60).read_half_of(N1, 'a').assert_allowed_by(Rule::LaterWrite);
+    healed().update(N1, "ab").restart(&[N3]).read_half_of(N1, 'b').assert_violates(Property::Atomic);
+    healed().read(N1, "a").read_half_of(N1, 'a').assert_violates(Property::Atomic);
+}
+
+#[test]
+fn lost_holders_tear_no_transaction_after_their_gap_has_closed() {
+    let crashed = || Story::of(SAVING).kind(Kind::Transfer).at(10).crash(HOLDERS);
+    let in_gap = crashed().change(&[N3], |node| node.has_gap = true).settle().at(20).update(N3, "a").in_gap();
+    let closed = in_gap.start(HOLDERS).change(&[N3], |node| node.has_gap = false).settle().at(30);
+    closed.clone().read_half_of(N1, 'a').assert_allowed_by(Rule::GapWrite);
+    closed.update(N1, "ab").restart(&[N3]).read_half_of(N1, 'b').assert_violates(Property::Atomic);
+}
+
+#[test]
+fn lost_holders_excuse_no_later_conflict_of_concurrent_updates() {
+    let crashed = || Story::of(MAJORITY).at(10).crash(HOLDERS);
+    let conflict = |story: Story| story.update(N3, "a").meanwhile().update(N3, "b");
+    conflict(crashed()).assert_allowed_by(Rule::HoldersLost);
+    conflict(crashed().start(HOLDERS).settle().at(20).read(N1, "")).assert_violates(Property::Linearizable);
+}
+
+#[test]
+fn a_key_is_linearizable_again_after_an_excused_loss() {
+    for (kind, property) in [
+        (Kind::List, Property::Linearizable),
+        (Kind::Counter, Property::Linearizable),
+        (Kind::Lock, Property::LockIsExclusive),
+    ] {
+        let lost = || Story::of(MAJORITY).kind(kind).update(N1, "a").at(5).restart(HOLDERS).at(10).read(N1, "");
+        lost().update(N1, "b").read(N2, "b").assert_allowed_by(Rule::HoldersLost);
+        lost().update(N1, "b").meanwhile().update(N2, "c").assert_violates(property);
+    }
+}
+
+#[test]
+fn an_excused_loss_hides_no_earlier_conflict() {
+    let lose = |story: Story| story.at(10).restart(HOLDERS).at(20).read(N1, "");
+    let written = || Story::of(MAJORITY).update(N1, "a");
+    lose(written().update(N2, "ab")).assert_allowed_by(Rule::HoldersLost);
+    lose(written().meanwhile().update(N2, "b")).assert_violates(Property::Linearizable);
+}
+
+fn reset_behind_a_cut() -> Story {
+    Story::of(MAJORITY).at(10).cut(&[N1]).step(RESET, &[N1]).serve_alone(&[N1]).serve_alone(&[N2, N3]).at(20)
+}
+
+#[test]
+fn a_reset_lets_a_shard_run_twice_only_until_the_cluster_settles() {
+    let shard = || Task::Shard { work: "queue".into(), number: 0 };
+    let run_twice = |story: Story| story.begin(N1, shard()).begin(N2, shard());
+    run_twice(reset_behind_a_cut()).assert_allowed_by(Rule::GivenUp);
+    run_twice(reset_behind_a_cut().settle().at(30)).assert_violates(Property::RunsOnce);
+}
+
+#[test]
+fn a_reset_lets_no_minority_of_a_later_partition_serve() {
+    let both_serve = |story: Story| story.read(N1, "").read(N2, "");
+    let reset = both_serve(reset_behind_a_cut());
+    assert!(reset.clone().findings().violations.is_empty());
+    both_serve(reset.settle().at(40).partition(&[N1], &[N2, N3]).at(50)).assert_violates(Property::OneSideServes);
+}
+
+#[test]
+fn lost_holders_lose_no_later_message() {
+    let sent = || Story::of(DEFAULT).kind(Kind::Order).order(N1, "a").at(10).restart(HOLDERS).at(20).order(N1, "b");
+    sent().read(N1, "b").read_inbox(N1, "ab").assert_allowed_by(Rule::HoldersLost);
+    sent().read(N1, "b").read_inbox(N1, "").assert_violates(Property::MessageArrives);
+    sent().read(N1, "b").read_inbox(N1, "a").assert_violates(Property::MessageArrives);
+}

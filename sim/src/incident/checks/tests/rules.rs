@@ -1,0 +1,152 @@
+//! What each rule allows, and where it ends.
+
+use super::*;
+use crate::incident::script::Kind;
+
+#[test]
+fn detection_takes_fifteen_seconds_at_most() {
+    let crashed = || Story::of(DEFAULT).at(10).crash(&[N1]).at(13).settle();
+    crashed().at(24).fail(N2, Outcome::Unknown).assert_allowed_by(Rule::Detection);
+    crashed().at(26).fail(N2, Outcome::Unknown).assert_violates(Property::Serves);
+}
+
+#[test]
+fn an_unready_node_fails_only_its_own_callers_and_keys() {
+    let unready = |node| Story::of(DEFAULT).change(&[node], |node| node.is_ready = false);
+    unready(N3).fail(N3, Outcome::NotExecuted).assert_allowed_by(Rule::NotReady);
+    unready(N2).fail(N1, Outcome::NotExecuted).assert_allowed_by(Rule::NotReady);
+    unready(N3).fail(N1, Outcome::NotExecuted).assert_violates(Property::Serves);
+}
+
+#[test]
+fn only_an_isolated_node_may_wait_longer_and_not_for_ever() {
+    let cut = || Story::of(DEFAULT).at(10).cut(&[N3]);
+    cut().at(40).fail(N3, Outcome::Unknown).assert_allowed_by(Rule::Isolation);
+    cut().at(40).fail(N1, Outcome::Unknown).assert_violates(Property::Serves);
+    cut().at(90).fail(N3, Outcome::Unknown).assert_violates(Property::Serves);
+}
+
+#[test]
+fn a_blocked_member_may_stay_unless_two_others_can_accuse_it() {
+    let blocked = |nodes, others| Story::of(nodes).change(others, |node| node.links.without_calls = [N1].into()).at(40);
+    blocked("nodes 2", &[N2]).fail(N2, Outcome::Unknown).assert_allowed_by(Rule::EjectionLimit);
+    blocked("nodes 3", &[N2, N3]).fail(N2, Outcome::Unknown).assert_violates(Property::Serves);
+}
+
+#[test]
+fn a_poor_link_fails_no_call_between_other_nodes() {
+    let lossy = || Story::of("nodes 4").change(&[N3], |node| node.links.poor = [N4].into()).at(40);
+    lossy().fail(N3, Outcome::Unknown).assert_allowed_by(Rule::PoorLink);
+    lossy().fail(N1, Outcome::Unknown).assert_violates(Property::Serves);
+}
+
+#[test]
+fn only_a_store_with_lowered_limits_is_full() {
+    Story::of("nodes 3 ; options --max-entries 1000").fail(N1, Outcome::Full).assert_allowed_by(Rule::StoreFull);
+    Story::of(DEFAULT).fail(N1, Outcome::Full).assert_violates(Property::Serves);
+}
+
+#[test]
+fn a_key_is_absent_or_refused_only_in_a_reported_gap() {
+    let absent = || Story::of(DEFAULT).update(N1, "a").at(10).partition(HOLDERS, &[N3]).read(N3, "");
+    absent().in_gap().assert_allowed_by(Rule::Gap);
+    absent().assert_violates(Property::ReadsAreFresh);
+
+    let refused = || Story::of(MAJORITY).fail(N1, Outcome::MayBeMissing);
+    refused().in_gap().assert_allowed_by(Rule::Gap);
+    refused().assert_violates(Property::Serves);
+}
+
+#[test]
+fn an_update_in_a_gap_loses_against_the_real_value_and_never_wins() {
+    let apart = Story::of(DEFAULT).update(N1, "a").at(10).partition(HOLDERS, &[N3]);
+    let merged = apart.update(N3, "b").in_gap().count_lost_writes(1).settle().at(20);
+    merged.clone().read(N1, "a").assert_allowed_by(Rule::GapWrite);
+    merged.read(N1, "b").assert_violates(Property::ValueSurvives);
+}
+
+#[test]
+fn a_side_misses_only_what_was_written_during_the_partition() {
+    let apart = |mode| Story::of(mode).update(N1, "a").at(10).partition(&[N1], &[N2, N3]).update(N1, "ab");
+    apart(DEFAULT).read(N2, "a").assert_allowed_by(Rule::BothSides);
+    apart(DEFAULT).read(N2, "").assert_violates(Property::ReadsAreFresh);
+    apart(MAJORITY).read(N2, "a").assert_violates(Property::Linearizable);
+}
+
+fn both_sides_write() -> Story {
+    Story::of(DEFAULT).at(10).partition(&[N1], &[N2, N3]).update(N1, "a").update(N2, "b")
+}
+
+#[test]
+fn the_later_write_wins_a_merge() {
+    let merged = || both_sides_write().count_lost_writes(1).settle().at(20);
+    merged().read(N1, "b").assert_allowed_by(Rule::LaterWrite);
+    merged().read(N1, "a").assert_violates(Property::ValueSurvives);
+}
+
+#[test]
+fn only_a_restart_lets_the_nodes_forget_a_conflict() {
+    both_sides_write().restart(&[N1]).at(20).read(N1, "b").assert_allowed_by(Rule::Forgotten);
+    both_sides_write().settle().at(20).read(N1, "b").assert_violates(Property::LossIsCounted);
+}
+
+#[test]
+fn a_value_is_lost_only_with_all_its_holders_at_once_and_the_status_says_so() {
+    let written = || Story::of(DEFAULT).update(N1, "a").at(10);
+    written().restart(HOLDERS).at(20).read(N3, "").status(&["values_lost"]).assert_allowed_by(Rule::HoldersLost);
+    written().restart(HOLDERS).at(20).read(N3, "").status(&[]).assert_violates(Property::StatusTells);
+    written().restart(&[N1]).at(15).restart(&[N2]).at(20).read(N3, "").assert_violates(Property::ValueSurvives);
+}
+
+#[test]
+fn a_crash_of_all_nodes_loses_only_the_last_second() {
+    let restarted = || Story::of(SAVING).at(8).update(N1, "a").at(10).update(N1, "ab").restart(ALL).at(20);
+    restarted().read(N1, "a").assert_allowed_by(Rule::LastSecond);
+    restarted().read(N1, "").assert_violates(Property::ValueSurvives);
+}
+
+#[test]
+fn a_majority_that_has_crashed_goes_on_without_its_last_second_unless_it_syncs() {
+    let resumed = |flags| {
+        let crashed = Story::of(&format!("{MAJORITY} {flags}")).at(10).update(N1, "a").crash(&[N1, N3]);
+        crashed.at(13).crash(&[N2]).start(&[N1, N3]).settle().at(20)
+    };
+    resumed("--save /values").read(N1, "").assert_allowed_by(Rule::MostCrashed);
+    resumed("--save /values --save-sync").read(N1, "").assert_violates(Property::Linearizable);
+}
+
+#[test]
+fn old_files_bring_a_value_back_only_if_no_holder_has_its_tombstone() {
+    let stopped = || Story::of(SAVING).update(N1, "a").delete(N1).at(10).crash(ALL);
+    let restored = |nodes| stopped().spoil_files(nodes).start(ALL).settle().at(20);
+    restored(HOLDERS).read(N1, "a").assert_allowed_by(Rule::OldFiles);
+    restored(&[N1]).read(N1, "a").assert_violates(Property::DeletionSurvives);
+}
+
+#[test]
+fn a_lock_outlives_its_expiry_only_if_most_clocks_are_wrong_at_a_restart() {
+    let behind = |nodes| Story::of(SAVING).kind(Kind::Lock).update(N1, "a").step("clock behind=1h", nodes).at(10);
+    behind(&[N1, N2]).restart(ALL).at(40).read(N1, "a").assert_allowed_by(Rule::WrongClocks);
+    behind(&[N1]).restart(ALL).at(40).read(N1, "a").assert_violates(Property::ExpiresOnTime);
+    behind(&[N1, N2]).at(40).read(N1, "a").assert_violates(Property::ExpiresOnTime);
+}
+
+#[test]
+fn an_operator_gives_up_only_earlier_writes() {
+    let give_up = "run data give-up";
+    Story::of(MAJORITY).update(N1, "a").step(give_up, &[N1]).read(N1, "").assert_allowed_by(Rule::GivenUp);
+    Story::of(MAJORITY).step(give_up, &[N1]).update(N1, "a").read(N1, "").assert_violates(Property::Linearizable);
+}
+
+#[test]
+fn a_cluster_stays_unsettled_only_without_its_majority() {
+    Story::of(MAJORITY).at(10).crash(&[N1, N2]).at(100).assert_allowed_by(Rule::AwaitsMembers);
+    Story::of(MAJORITY).at(10).crash(&[N1]).at(100).assert_violates(Property::Recovers);
+}
+
+#[test]
+fn a_job_runs_again_only_if_a_fault_has_interrupted_it() {
+    let job = || Task::Job { name: "report".into(), due_s: 0 };
+    Story::of(DEFAULT).begin(N1, job()).restart(&[N1]).at(10).begin(N2, job()).assert_allowed_by(Rule::Interrupted);
+    Story::of(DEFAULT).restart(&[N1]).at(10).begin(N1, job()).begin(N2, job()).assert_violates(Property::RunsOnce);
+}

@@ -1,0 +1,265 @@
+//! Builds the history of one key without running nodes.
+//!
+//! Each write is a letter, and a value lists its writes: `update(N1, "ab")` finds `a` and appends `b`. The key's holders
+//! are the first two members in a node's view.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::incident::checks::check;
+use crate::incident::findings::{Findings, Property, Rule};
+use crate::incident::history::{
+    DiskLoss, Found, History, Key, Links, NEVER, NodeState, Nodes, Operation, Outcome, Period, PlayedStep, Process,
+    Run, Snapshot, Status, Task,
+};
+use crate::incident::script::{Kind, Script, Verb};
+use crate::incident::settings::Settings;
+
+pub(super) const N1: usize = 0;
+pub(super) const N2: usize = 1;
+pub(super) const N3: usize = 2;
+pub(super) const N4: usize = 3;
+
+const EVENT_TAKES: Duration = Duration::from_millis(10);
+const EVENT_EVERY: Duration = Duration::from_millis(100);
+const KEY: usize = 0;
+const INBOX: usize = 1;
+
+#[derive(Clone)]
+pub(super) struct Story {
+    settings: Settings,
+    history: History,
+    cluster: Snapshot,
+    now: Duration,
+    writes: BTreeMap<char, usize>,
+}
+
+impl Story {
+    /// A settled cluster with the nodes and options of these statements. Its key is a list.
+    pub(super) fn of(statements: &str) -> Self {
+        let script = Script::parse(&format!("plan 2\n{statements}")).unwrap();
+        let keys =
+            vec![Key { name: "key".into(), kind: Some(Kind::List) }, Key { name: "inbox-key".into(), kind: None }];
+        let history = History { first: 1, zones: vec![None; script.nodes.len()], keys, ..History::default() };
+        let mut cluster = Snapshot::default();
+        for machine in &script.nodes {
+            let process = if machine.is_spare { Process::Spare } else { Process::Running };
+            cluster.nodes.push(NodeState { process, ..NodeState::default() });
+        }
+        Self { settings: Settings::of(&script), history, cluster, now: Duration::ZERO, writes: BTreeMap::new() }
+            .settle()
+    }
+
+    pub(super) fn kind(mut self, kind: Kind) -> Self {
+        self.history.keys[KEY].kind = Some(kind);
+        self
+    }
+
+    pub(super) fn at(mut self, second: u64) -> Self {
+        assert!(self.now <= Duration::from_secs(second), "a story is told in order");
+        self.now = Duration::from_secs(second);
+        self
+    }
+
+    /// The next event is concurrent with the last one.
+    pub(super) fn meanwhile(mut self) -> Self {
+        self.now -= EVENT_EVERY;
+        self
+    }
+
+    fn next_period(&mut self) -> Period {
+        let start = self.now;
+        self.now += EVENT_EVERY;
+        start..start + EVENT_TAKES
+    }
+
+    pub(super) fn findings(mut self) -> Findings {
+        self.history.end = self.now;
+        check(&mut self.history, self.settings)
+    }
+
+    #[track_caller]
+    pub(super) fn assert_allowed_by(self, rule: Rule) {
+        let findings = self.findings();
+        assert!(findings.violations.is_empty() && findings.rules.contains_key(&rule), "{findings:?}");
+    }
+
+    #[track_caller]
+    pub(super) fn assert_violates(self, property: Property) {
+        let findings = self.findings();
+        assert!(findings.broken.contains_key(&property), "{findings:?}");
+    }
+}
+
+/// What happens to the cluster.
+impl Story {
+    fn observe(mut self, is_settled: bool) -> Self {
+        self.cluster.at = self.next_period().start;
+        self.cluster.is_settled = is_settled;
+        self.history.add_snapshot(self.cluster.clone());
+        self
+    }
+
+    pub(super) fn change(mut self, nodes: &[usize], change: impl Fn(&mut NodeState)) -> Self {
+        for node in nodes {
+            change(&mut self.cluster.nodes[*node]);
+        }
+        self.observe(false)
+    }
+
+    fn replace_processes(self, nodes: &[usize], process: Process) -> Self {
+        self.change(nodes, |node| *node = NodeState { process, links: node.links.clone(), ..NodeState::default() })
+    }
+
+    pub(super) fn crash(self, nodes: &[usize]) -> Self {
+        self.replace_processes(nodes, Process::Crashed)
+    }
+
+    pub(super) fn start(self, nodes: &[usize]) -> Self {
+        self.replace_processes(nodes, Process::Running)
+    }
+
+    /// A whole episode: the nodes crash and start, and the cluster settles.
+    pub(super) fn restart(self, nodes: &[usize]) -> Self {
+        self.crash(nodes).start(nodes).settle()
+    }
+
+    /// Cuts the links between these nodes and all others. No view changes yet.
+    pub(super) fn cut(mut self, side: &[usize]) -> Self {
+        let side = Nodes::from_iter(side.iter().copied());
+        let others = &self.history.all_nodes() - &side;
+        for (number, node) in self.cluster.nodes.iter_mut().enumerate() {
+            let unreachable = if side.contains(&number) { &others } else { &side };
+            node.links.without_gossip.extend(unreachable);
+            node.links.without_calls.extend(unreachable);
+        }
+        self.observe(false)
+    }
+
+    /// These nodes are ready, and consider all others dead.
+    pub(super) fn serve_alone(mut self, side: &[usize]) -> Self {
+        self.agree(&side.iter().copied().collect());
+        self.observe(false)
+    }
+
+    /// A cut after which both sides serve.
+    pub(super) fn partition(self, one: &[usize], other: &[usize]) -> Self {
+        self.cut(one).serve_alone(one).serve_alone(other)
+    }
+
+    /// All links heal, and the running nodes agree.
+    pub(super) fn settle(mut self) -> Self {
+        for node in &mut self.cluster.nodes {
+            node.links = Links::default();
+        }
+        self.agree(&self.cluster.nodes_with(|node| node.process.exists()));
+        self.observe(true)
+    }
+
+    fn agree(&mut self, members: &Nodes) {
+        for member in members {
+            let node = &mut self.cluster.nodes[*member];
+            node.is_ready = true;
+            node.has_vote = true;
+            node.voters = members.len();
+            node.present = members.clone();
+            node.ring = Some(self.history.rings.len());
+        }
+        let holders = Vec::from_iter(members.iter().copied().take(2));
+        self.history.rings.push(vec![holders; self.history.keys.len()]);
+    }
+
+    pub(super) fn spoil_files(mut self, nodes: &[usize]) -> Self {
+        let at = self.next_period().start;
+        self.history.disk_losses.extend(nodes.iter().map(|&node| DiskLoss { node, at, kept: [].into() }));
+        self
+    }
+
+    /// A step of a plan that snapshots do not show.
+    pub(super) fn step(mut self, text: &str, nodes: &[usize]) -> Self {
+        let periods = vec![self.next_period()];
+        let nodes = nodes.iter().copied().collect();
+        self.history.steps.push(PlayedStep { text: text.into(), periods, nodes, is_fault: true, has_hit: true });
+        self
+    }
+
+    pub(super) fn count_lost_writes(mut self, keys: u64) -> Self {
+        self.cluster.reported_lost_writes += keys;
+        self.observe(false)
+    }
+
+    pub(super) fn status(mut self, problems: &[&str]) -> Self {
+        let time = self.next_period();
+        let problems = problems.iter().map(|kind| kind.to_string()).collect();
+        self.history.statuses.push(Status { node: N1, time, summary: String::new(), problems, is_probe: true });
+        self
+    }
+
+    /// The task runs until the end of the story.
+    pub(super) fn begin(mut self, node: usize, task: Task) -> Self {
+        let time = self.next_period().start..NEVER;
+        self.history.runs.push(Run { task, node, time });
+        self
+    }
+}
+
+/// What clients do.
+impl Story {
+    fn answer(mut self, node: usize, verb: Verb, found: Option<Found>) -> Self {
+        let operation = Operation::new(node, Some(KEY), verb, self.next_period());
+        self.history.operations.push(Operation { outcome: Outcome::Done, found, ..operation });
+        self
+    }
+
+    fn amend(mut self, change: impl FnOnce(&mut Operation)) -> Self {
+        change(self.history.operations.last_mut().unwrap());
+        self
+    }
+
+    fn found(&self, value: &str) -> Found {
+        match self.history.keys[KEY].kind {
+            Some(Kind::Counter | Kind::Stock) => Found::Count(value.len() as u64),
+            _ => Found::Writes(value.chars().map(|write| self.writes[&write]).collect()),
+        }
+    }
+
+    pub(super) fn read(self, node: usize, value: &str) -> Self {
+        let found = self.found(value);
+        self.answer(node, Verb::Read, Some(found))
+    }
+
+    pub(super) fn read_half_of(self, node: usize, write: char) -> Self {
+        let found = Found::HalfOf(self.writes[&write]);
+        self.answer(node, Verb::Read, Some(found))
+    }
+
+    pub(super) fn read_inbox(self, node: usize, value: &str) -> Self {
+        self.read(node, value).amend(|read| read.key = Some(INBOX))
+    }
+
+    pub(super) fn update(mut self, node: usize, new_value: &str) -> Self {
+        let mut letters = new_value.chars();
+        self.writes.insert(letters.next_back().unwrap(), self.history.operations.len());
+        let found = self.found(letters.as_str());
+        self.answer(node, Verb::Update, Some(found))
+    }
+
+    /// An update whose effect runs.
+    pub(super) fn order(self, node: usize, new_value: &str) -> Self {
+        let effect = Task::Effect(self.history.operations.len());
+        self.update(node, new_value).begin(node, effect)
+    }
+
+    pub(super) fn delete(self, node: usize) -> Self {
+        self.answer(node, Verb::Delete, None)
+    }
+
+    pub(super) fn fail(self, node: usize, outcome: Outcome) -> Self {
+        self.answer(node, Verb::Update, None).amend(|update| update.outcome = outcome)
+    }
+
+    /// A node has reported a gap for the key during the last operation.
+    pub(super) fn in_gap(self) -> Self {
+        self.amend(|operation| operation.is_in_gap = true)
+    }
+}
