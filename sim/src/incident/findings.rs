@@ -89,6 +89,9 @@ described! {
         GivenUp: "an operator has stopped the wait for lost members",
         AwaitsMembers: "a cluster waits for its majority, or for saved files",
         Interrupted: "work that a crash, a pause or a cut interrupts begins again",
+        CrashedSide: "the writes of a side that has crashed behind a cut are missing until it returns",
+        NewSeeds: "new nodes found a second cluster if discovery lists too few members of the first one",
+        EstimatedCount: "the number of keys with lost writes is an estimate if nodes join or leave in a partition",
     }
 }
 

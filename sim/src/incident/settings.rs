@@ -9,6 +9,9 @@ use super::script::{Kind, Script};
 #[derive(Copy, Clone, Debug)]
 pub(crate) struct Settings {
     pub(super) has_majority_rule: bool,
+    /// The value of `--expect`.
+    pub(super) expected: usize,
+    pub(super) discovers_seeds: bool,
     pub(super) saves: bool,
     pub(super) syncs: bool,
     pub(super) copies: u8,
@@ -29,6 +32,8 @@ impl Settings {
         let (detection, isolation) = waits_of(options.preset);
         Self {
             has_majority_rule: options.majority,
+            expected: options.expect,
+            discovers_seeds: script.discovers_seeds,
             saves: options.save.is_some(),
             syncs: options.save_sync,
             copies: options.copies,

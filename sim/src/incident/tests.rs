@@ -148,6 +148,20 @@ fn a_wrong_plan_gets_its_line_and_the_way_out() {
     }
 }
 
+#[test]
+fn the_plans_of_the_limits_need_their_rules_and_violate_nothing() {
+    for (name, text) in plans_in("limits") {
+        let claim = text.lines().find_map(|line| line.strip_prefix("# Needs ")).unwrap();
+        let (rule, seed) = claim.trim_end_matches('.').split_once(" with seed ").unwrap();
+        let script = Script::parse(&text).unwrap();
+        // A change of the protocol changes the run of each seed.
+        let seeds = std::iter::once(seed.parse().unwrap()).chain(0..50);
+        let mut runs = seeds.map(|seed| Incident::run(&script, seed).findings);
+        let findings = runs.find(|findings| findings.rules.keys().any(|used| used.to_string() == rule)).expect(&name);
+        assert!(findings.violations.is_empty(), "{name}: {:?}", findings.violations);
+    }
+}
+
 /// A change that mends one of these faults moves its plan to `plans/mended`, which `.ci/run` runs.
 #[test]
 fn the_known_faults_are_found() {

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use super::limits;
 use crate::incident::anomalies::{SNAPSHOT_DELAY, by_key, episodes};
 use crate::incident::history::{
     Found, History, Links, NodeState, Nodes, Operation, Period, Process, Snapshot, overlap,
@@ -20,6 +21,8 @@ pub(super) struct Circumstances<'a> {
     pub(super) episodes: Vec<Period>,
     /// From when ready nodes were apart, to the end of that episode.
     pub(super) splits: Vec<Period>,
+    /// See [`limits::second_cluster`].
+    pub(super) second_clusters: Vec<Period>,
     /// The periods in which no link and no process changes.
     pub(super) phases: Vec<Phase>,
     pub(super) ends: Vec<ProcessEnd>,
@@ -76,6 +79,10 @@ impl<'a> Circumstances<'a> {
             history,
             settings,
             by_key: by_key(history),
+            second_clusters: episodes
+                .iter()
+                .filter_map(|episode| limits::second_cluster(history, settings, episode))
+                .collect(),
             episodes,
             phases,
             ends: process_ends(history, &splits),
@@ -140,6 +147,10 @@ impl<'a> Circumstances<'a> {
     /// Whether two sides were allowed to serve at some time of a period.
     pub(super) fn has_two_sides(&self, period: &Period) -> bool {
         !self.settings.has_majority_rule && self.splits_in(period).next().is_some()
+    }
+
+    pub(super) fn has_second_cluster(&self, period: &Period) -> bool {
+        self.second_clusters.iter().any(|second| overlap(second, period))
     }
 
     /// The owner of a key and the nodes with its copies, as a node sees them.

@@ -5,9 +5,10 @@ use std::time::Duration;
 use swimring::Eviction;
 
 use super::circumstances::{Circumstances, is_serving};
+use super::limits;
 use crate::incident::anomalies::{CLOCK_SKEW, Miss};
 use crate::incident::findings::Rule;
-use crate::incident::history::{Nodes, Operation, Period, Process, Snapshot, overlap};
+use crate::incident::history::{NEVER, Nodes, Operation, Period, Process, Snapshot, overlap};
 use crate::incident::script::{Kind, Verb};
 use crate::incident::settings::lifetime;
 
@@ -48,10 +49,44 @@ impl<'a> Case<'a> {
     pub(super) fn rule(&self) -> Option<Rule> {
         let of_all_modes = || self.rule_of_lost_holders().or_else(|| self.rule_of_operators());
         if self.run.settings.has_majority_rule {
-            return of_all_modes().or_else(|| self.rule_of_waiting_arcs());
+            return of_all_modes().or_else(|| self.rule_of_waiting_arcs()).or_else(|| self.rule_of_new_seeds());
         }
         let forgotten = || self.sides_without_past().any(|has_restarted| has_restarted).then_some(Rule::Forgotten);
-        self.rule_of_reads().or_else(|| self.rule_of_merges()).or_else(of_all_modes).or_else(forgotten)
+        self.rule_of_reads()
+            .or_else(|| self.rule_of_merges())
+            .or_else(of_all_modes)
+            .or_else(forgotten)
+            .or_else(|| self.rule_of_crashed_side())
+    }
+
+    fn rule_of_new_seeds(&self) -> Option<Rule> {
+        let unread = self.run.since_settled_read(self.key, self.reader);
+        let period = unread.start.max(self.period.start)..unread.end;
+        self.run.has_second_cluster(&period).then_some(Rule::NewSeeds)
+    }
+
+    /// Without saved values, such a write is lost with its holders.
+    fn rule_of_crashed_side(&self) -> Option<Rule> {
+        let side = limits::crashed_side(self.run, self.write, self.reader)?;
+        (self.run.settings.saves && !self.has_failed_to_return_with(&side)).then_some(Rule::CrashedSide)
+    }
+
+    /// Whether the write stays lost although these nodes are back, and no other write has replaced it meanwhile.
+    fn has_failed_to_return_with(&self, nodes: &Nodes) -> bool {
+        // No later value names a deletion, an update of a number, or a lock that has expired.
+        let leaves_trace =
+            self.write.verb != Verb::Delete && !matches!(self.kind, Kind::Counter | Kind::Stock | Kind::Lock);
+        let later = self.run.history.during(&(self.reader.time.end..self.run.history.end));
+        let is_back = |now: &&Snapshot| now.is_settled && nodes.iter().any(|node| now.nodes[*node].process.exists());
+        let Some(back) = later.iter().find(is_back) else { return false };
+        let first_read = self.run.settled_reads(self.key, NEVER).find(|read| back.at < read.time.start);
+        let until = first_read.map_or(NEVER, |read| read.time.start);
+        let is_replaced = self.run.operations_of(self.key).any(|(number, rival)| {
+            let has_known = rival.found_writes().is_some_and(|found| found.contains(&self.miss.write));
+            let is_meanwhile = self.write.time.start <= rival.time.end && rival.time.start < until;
+            number != self.miss.write && rival.may_have_written() && is_meanwhile && !has_known
+        });
+        self.miss.is_loss && leaves_trace && !is_replaced
     }
 
     /// A write without an answer may take effect at any later time.

@@ -66,7 +66,8 @@ impl Voters {
 
 pub(super) fn check(run: &Circumstances<'_>, findings: &mut Findings) {
     for phase in run.phases.iter().filter(|phase| phase.has_faults()) {
-        let late = phase.period.start + STOPS_WITHIN..phase.period.end;
+        let second_cluster = run.second_clusters.iter().find(|second| overlap(second, &phase.period));
+        let late = phase.period.start + STOPS_WITHIN..second_cluster.map_or(phase.period.end, |second| second.start);
         if !late.is_empty() && !run.has_given_up_in_episode(&late) {
             check_sides(run, phase, &late, findings);
         }

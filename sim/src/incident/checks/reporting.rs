@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::circumstances::{Circumstances, Phase};
+use super::limits;
 use super::values::Judged;
 use crate::incident::anomalies::SNAPSHOT_DELAY;
 use crate::incident::findings::{Findings, Property, Rule};
@@ -103,18 +104,12 @@ impl Aftermath<'_> {
         let keeps_files =
             |node: usize| self.run.settings.saves && self.run.history.disk_losses.iter().all(|loss| loss.node != node);
         witnesses.retain(|node| keeps_files(*node) || self.run.ends_in(&trouble).all(|end| end.node != *node));
-        findings.classify(
-            Property::StatusTells,
-            status.time.end,
-            witnesses.is_empty().then_some(Rule::Forgotten),
-            || {
-                format!(
-                    "{} is lost, and the status says: {}",
-                    self.run.history.describe(loss.miss.write),
-                    status.summary
-                )
-            },
-        );
+        // The values of a second cluster close the gaps of the first one.
+        let is_covered_up = self.run.has_second_cluster(self.episode);
+        let rule = witnesses.is_empty().then_some(Rule::Forgotten).or(is_covered_up.then_some(Rule::NewSeeds));
+        findings.classify(Property::StatusTells, status.time.end, rule, || {
+            format!("{} is lost, and the status says: {}", self.run.history.describe(loss.miss.write), status.summary)
+        });
     }
 
     fn check_lost_writes(&self, judged: &[Judged], findings: &mut Findings) {
@@ -122,9 +117,7 @@ impl Aftermath<'_> {
         let counted = snapshots[snapshots.len() - 1].reported_lost_writes - snapshots[0].reported_lost_writes;
         if !self.run.settings.has_hidden_writes && (0..self.run.by_key.len()).all(|key| self.is_free_of_conflicts(key))
         {
-            findings.check(Property::NoFalseLoss, self.episode.end, counted == 0, || {
-                format!("the nodes count {counted} lost writes")
-            });
+            self.check_false_losses(counted, findings);
         }
         let has_lost_merge = |judged: &&Judged| {
             let is_now = self.shows_now(judged);
@@ -144,9 +137,15 @@ impl Aftermath<'_> {
         let first = self.run.history.describe(*first);
         if counted < keys as u64 {
             let message = || format!("{keys} keys have lost writes, such as {first}, and the nodes count {counted}");
-            return findings.classify(Property::LossIsCounted, self.episode.end, rule, message);
+            let is_estimate =
+                rule.is_none() && counted > 0 && limits::has_joiners_on_both_sides(self.run, self.episode);
+            if !is_estimate {
+                return findings.classify(Property::LossIsCounted, self.episode.end, rule, message);
+            }
+            findings.classify(Property::LossIsCounted, self.episode.end, Some(Rule::EstimatedCount), message);
+        } else {
+            findings.pass(Property::LossIsCounted);
         }
-        findings.pass(Property::LossIsCounted);
         match self.status() {
             Some(status) if !status.problems.iter().any(|kind| kind == "lost_writes") => {
                 let message = || format!("{first} is lost, and the status says: {}", status.summary);
@@ -155,6 +154,17 @@ impl Aftermath<'_> {
             Some(_) => findings.pass(Property::StatusTells),
             None => {}
         }
+    }
+
+    /// Judges the count of an episode without conflicts.
+    fn check_false_losses(&self, counted: u64, findings: &mut Findings) {
+        if counted == 0 {
+            return findings.pass(Property::NoFalseLoss);
+        }
+        let rule = (counted <= limits::recounted_keys(self.run, self.episode)).then_some(Rule::EstimatedCount);
+        findings.classify(Property::NoFalseLoss, self.episode.end, rule, || {
+            format!("the nodes count {counted} lost writes")
+        });
     }
 
     /// Whether certainly no write of a key has lost in a merge of this episode.

@@ -1,10 +1,11 @@
 //! Written histories, in pairs: one that the checks accept, and a similar one that they reject.
 
-use self::story::{N1, N2, N3, N4, Story};
+use self::story::{N1, N2, N3, N4, N5, Story};
 use crate::incident::findings::{Property, Rule};
 use crate::incident::history::{Outcome, Task};
 
 mod episodes;
+mod limits;
 mod rules;
 mod story;
 

@@ -149,7 +149,11 @@ fn rule_for_half(run: &Circumstances<'_>, key: usize, transfer: usize, reader: &
     let is_full =
         run.settings.eviction != swimring::Eviction::None || run.operations_of(key).any(|(_, other)| is_refused(other));
     let of_full_store = (is_full && run.settings.has_small_stores).then_some(Rule::StoreFull);
-    if run.settings.has_majority_rule || run.is_settled(&run.since_settled_read(key, reader)) {
+    let unread = run.since_settled_read(key, reader);
+    if run.has_second_cluster(&(unread.start.max(write.time.start)..unread.end)) {
+        return Some(Rule::NewSeeds);
+    }
+    if run.settings.has_majority_rule || run.is_settled(&unread) {
         return of_full_store;
     }
     // A gap can outlast the episode that has opened it.
@@ -198,6 +202,9 @@ fn check_order(run: &Circumstances<'_>, key: usize, kind: Kind, findings: &mut F
 
 fn rule_for_disorder(run: &Circumstances<'_>, key: usize, operation: &Operation) -> Option<Rule> {
     let period = run.since_settled_read(key, operation);
+    if run.has_second_cluster(&period) {
+        return Some(Rule::NewSeeds);
+    }
     let has_lost_files =
         |holder: usize| run.history.disk_losses.iter().any(|loss| loss.node == holder && period.contains(&loss.at));
     let forgets = |holder: &usize| !run.settings.syncs || has_lost_files(*holder);

@@ -65,7 +65,10 @@ fn check_shard(run: &Circumstances<'_>, runs: &[&Run], findings: &mut Findings) 
 
 fn rule_of_sides(run: &Circumstances<'_>, period: &Period) -> Option<Rule> {
     let has_given_up = run.has_given_up_in_episode(period);
-    run.has_two_sides(period).then_some(Rule::BothSides).or(has_given_up.then_some(Rule::GivenUp))
+    run.has_two_sides(period)
+        .then_some(Rule::BothSides)
+        .or(has_given_up.then_some(Rule::GivenUp))
+        .or(run.has_second_cluster(period).then_some(Rule::NewSeeds))
 }
 
 fn check_single(run: &Circumstances<'_>, runs: &[&Run], findings: &mut Findings) {

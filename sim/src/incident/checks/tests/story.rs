@@ -19,6 +19,7 @@ pub(super) const N1: usize = 0;
 pub(super) const N2: usize = 1;
 pub(super) const N3: usize = 2;
 pub(super) const N4: usize = 3;
+pub(super) const N5: usize = 4;
 
 const EVENT_TAKES: Duration = Duration::from_millis(10);
 const EVENT_EVERY: Duration = Duration::from_millis(100);
@@ -113,6 +114,10 @@ impl Story {
 
     pub(super) fn crash(self, nodes: &[usize]) -> Self {
         self.replace_processes(nodes, Process::Crashed)
+    }
+
+    pub(super) fn leave(self, nodes: &[usize]) -> Self {
+        self.replace_processes(nodes, Process::Left)
     }
 
     pub(super) fn start(self, nodes: &[usize]) -> Self {
@@ -256,6 +261,23 @@ impl Story {
 
     pub(super) fn fail(self, node: usize, outcome: Outcome) -> Self {
         self.answer(node, Verb::Update, None).amend(|update| update.outcome = outcome)
+    }
+
+    /// Copies all operations so far to another key with the same holders.
+    pub(super) fn likewise_on_a_second_key(mut self) -> Self {
+        let key = Some(self.history.keys.len());
+        self.history.keys.push(Key { name: "second".into(), kind: self.history.keys[KEY].kind });
+        for ring in &mut self.history.rings {
+            ring.push(ring[KEY].clone());
+        }
+        let offset = self.history.operations.len();
+        for mut operation in self.history.operations.clone() {
+            if let Some(writes) = operation.found_writes() {
+                operation.found = Some(Found::Writes(writes.iter().map(|write| write + offset).collect()));
+            }
+            self.history.operations.push(Operation { key, ..operation });
+        }
+        self
     }
 
     /// A node has reported a gap for the key during the last operation.

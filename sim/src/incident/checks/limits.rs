@@ -1,0 +1,84 @@
+//! Recognises the situations that the guarantees name as limits, because no node can detect them.
+
+use std::time::Duration;
+
+use super::circumstances::{Circumstances, is_serving};
+use crate::incident::anomalies::SNAPSHOT_DELAY;
+use crate::incident::history::{History, Nodes, Operation, Period, Process, Snapshot, overlap};
+use crate::incident::settings::Settings;
+
+/// How long new nodes wait for a silent seed.
+const SEEDS_AWAITED_FOR: Duration = Duration::from_secs(30);
+
+/// From when new nodes have founded a second cluster because discovery has listed too few members of the first one, to
+/// the end of the episode. Without the majority rule they report a gap, so they need no excuse.
+pub(super) fn second_cluster(history: &History, settings: Settings, episode: &Period) -> Option<Period> {
+    if !settings.has_majority_rule || !settings.discovers_seeds {
+        return None;
+    }
+    let snapshots = history.during(episode);
+    let new = snapshots[0].nodes_with(|node| node.process == Process::Spare);
+    let (founding, founders) = snapshots.iter().find_map(|now| {
+        let founder = now.nodes.iter().find(|node| node.is_ready && node.present.is_subset(&new))?;
+        Some((now, &founder.present))
+    })?;
+    let running = |now: &Snapshot| now.nodes_with(|node| node.process.exists());
+    let start = snapshots.iter().find(|now| !running(now).is_disjoint(founders))?;
+    let waiting = snapshots.iter().filter(|now| (start.at..=founding.at).contains(&now.at));
+    let silent_seeds: Nodes = waiting.flat_map(|now| &running(now) - founders).collect();
+    let has_waited = silent_seeds.is_empty() || start.at + SEEDS_AWAITED_FOR <= founding.at + SNAPSHOT_DELAY;
+    let may_found = 2 * silent_seeds.len() < settings.expected && settings.expected < 2 * founders.len();
+    let is_apart = are_cut(founding, founders, &(&running(founding) - founders));
+    (has_waited && may_found && is_apart).then(|| founding.at.saturating_sub(SNAPSHOT_DELAY)..episode.end)
+}
+
+/// Whether no node of one group has gossip in both directions with a node of the other.
+fn are_cut(now: &Snapshot, group: &Nodes, others: &Nodes) -> bool {
+    let is_cut = |from: usize, to: usize| now.nodes[from].links.without_gossip.contains(&to);
+    group.iter().all(|one| others.iter().all(|other| is_cut(*one, *other) || is_cut(*other, *one)))
+}
+
+/// The nodes that have taken a write behind a cut, have all crashed in that partition, and are still away for a reader.
+/// `None` if the other side had no copy of the key, because it then has to report a gap.
+pub(super) fn crashed_side(run: &Circumstances<'_>, write: &Operation, reader: &Operation) -> Option<Nodes> {
+    let key = write.key?;
+    let split = run.splits_in(&write.time).last()?;
+    let earlier_holders = run.holders_in(&(split.start..split.start), key);
+    let afterwards = run.around(&(write.time.start..split.end));
+    let has_crashed = |node: usize| afterwards.iter().any(|now| now.nodes[node].process == Process::Crashed);
+    let is_away = |node: usize| run.around(&reader.time).iter().any(|now| !is_serving(&now.nodes[node]));
+    run.around(&write.time).iter().find_map(|now| {
+        let holders = Nodes::from_iter(run.holders(&now.nodes[write.node], key).iter().copied());
+        let has_copy_beyond_cut =
+            earlier_holders.iter().copied().flatten().any(|other| are_cut(now, &holders, &[*other].into()));
+        let are_gone = !holders.is_empty() && holders.iter().all(|holder| has_crashed(*holder) && is_away(*holder));
+        (has_copy_beyond_cut && are_gone).then_some(holders)
+    })
+}
+
+/// Whether two sides of a cut have each got a new process. If these meet first, they do not know that they were apart.
+pub(super) fn has_joiners_on_both_sides(run: &Circumstances<'_>, episode: &Period) -> bool {
+    let mut new = Nodes::new();
+    run.phases.iter().filter(|phase| overlap(&phase.period, episode)).any(|phase| {
+        new.extend(phase.nodes_with(|process| !process.exists()));
+        phase.sides().iter().filter(|side| !side.is_disjoint(&new)).count() > 1
+    })
+}
+
+/// How many keys the nodes may count again in an episode: those of each partition during which a node has left that now
+/// returns with its files.
+pub(super) fn recounted_keys(run: &Circumstances<'_>, episode: &Period) -> u64 {
+    if !run.settings.saves || run.settings.has_majority_rule {
+        return 0;
+    }
+    let snapshots = run.history.during(episode);
+    let before = &snapshots[0];
+    let mut returning = before.nodes_with(|node| node.process == Process::Left);
+    returning.retain(|node| snapshots.iter().any(|now| now.nodes[*node].process.exists()));
+    let counted_at_leave = |node: usize| {
+        let leave = run.ends.iter().rfind(|end| end.node == node && end.at < episode.start)?;
+        let split = run.history.during(run.splits.iter().find(|split| split.contains(&leave.at))?);
+        Some(split.last()?.reported_lost_writes - split.first()?.reported_lost_writes)
+    };
+    returning.into_iter().filter_map(counted_at_leave).sum()
+}

@@ -1,0 +1,86 @@
+//! The limits that the guarantees name, and their neighbours, which a node can detect.
+
+use super::*;
+
+const NEW: &[usize] = &[N4, N5];
+
+fn write_behind_a_cut(side: &[usize], others: &[usize]) -> Story {
+    Story::of(SAVING).update(N1, "a").at(10).partition(side, others).update(N1, "ab").at(15)
+}
+
+fn crash_behind_a_cut() -> Story {
+    write_behind_a_cut(&[N1], &[N2, N3]).crash(&[N1]).settle().at(20)
+}
+
+#[test]
+fn a_side_that_crashes_behind_a_cut_takes_only_its_own_writes_with_it() {
+    crash_behind_a_cut().read(N2, "a").assert_allowed_by(Rule::CrashedSide);
+    crash_behind_a_cut().read(N2, "").assert_violates(Property::ValueSurvives);
+}
+
+#[test]
+fn a_crash_after_the_cut_has_healed_hides_no_write() {
+    let healed = write_behind_a_cut(&[N1], &[N2, N3]).settle().at(20);
+    healed.crash(&[N1]).settle().at(30).read(N2, "a").assert_violates(Property::ValueSurvives);
+}
+
+#[test]
+fn a_crashed_side_with_all_holders_leaves_a_gap() {
+    let read = || write_behind_a_cut(HOLDERS, &[N3]).crash(HOLDERS).settle().at(20).read(N3, "a");
+    read().in_gap().assert_allowed_by(Rule::Gap);
+    read().assert_violates(Property::ValueSurvives);
+}
+
+#[test]
+fn the_writes_of_a_crashed_side_return_with_it_unless_later_ones_have_replaced_them() {
+    let come_back = |story: Story| story.start(&[N1]).settle().at(30);
+    come_back(crash_behind_a_cut().read(N2, "a")).read(N2, "ab").assert_allowed_by(Rule::CrashedSide);
+    come_back(crash_behind_a_cut().update(N2, "ac")).read(N2, "ac").assert_allowed_by(Rule::CrashedSide);
+    come_back(crash_behind_a_cut().read(N2, "a")).read(N2, "a").assert_violates(Property::ValueSurvives);
+}
+
+fn new_nodes_behind_a_cut(seeds: &str, down: &[usize]) -> Story {
+    let written = Story::of(&format!("{MAJORITY} ; nodes 2 spare ; {seeds}")).update(N1, "a").at(10);
+    written.crash(down).change(ALL, |node| node.is_ready = false).cut(NEW).start(NEW)
+}
+
+#[test]
+fn new_nodes_found_a_second_cluster_only_after_a_wait_in_which_discovery_has_hidden_most_members() {
+    let found = |story: Story| story.serve_alone(NEW).read(N4, "");
+    let discovering = |down| new_nodes_behind_a_cut("seeds discovered", down);
+    found(discovering(&[N2, N3]).at(41)).assert_allowed_by(Rule::NewSeeds);
+    found(discovering(&[N2, N3]).at(30)).assert_violates(Property::OneCluster);
+    found(discovering(&[N3]).at(41)).assert_violates(Property::OneCluster);
+    found(discovering(&[N3]).at(15).crash(&[N2]).at(50)).assert_violates(Property::OneCluster);
+    found(new_nodes_behind_a_cut("", &[N2, N3]).at(41)).assert_violates(Property::OneCluster);
+}
+
+#[test]
+fn a_second_cluster_excuses_nothing_after_the_merge() {
+    let founded = new_nodes_behind_a_cut("seeds discovered", &[N2, N3]).at(41).serve_alone(NEW).update(N4, "b");
+    let merged = founded.start(&[N2, N3]).settle().at(50).read(N1, "a");
+    merged.clone().assert_allowed_by(Rule::NewSeeds);
+    merged.read(N1, "").assert_violates(Property::OneCluster);
+}
+
+#[test]
+fn with_joiners_on_both_sides_the_count_may_be_low_but_the_loss_is_reported() {
+    let merged = |joiners, counted| {
+        let apart = Story::of("nodes 2 ; nodes 2 spare").at(10).cut(&[N1, N3]).start(joiners);
+        let written = apart.update(N1, "a").update(N2, "b").count_lost_writes(counted);
+        written.settle().at(20).read(N1, "b").likewise_on_a_second_key()
+    };
+    merged(&[N3, N4], 1).status(&["lost_writes"]).assert_allowed_by(Rule::EstimatedCount);
+    merged(&[N3, N4], 1).status(&[]).assert_violates(Property::StatusTells);
+    merged(&[N3, N4], 0).assert_violates(Property::LossIsCounted);
+    merged(&[N3], 1).assert_violates(Property::LossIsCounted);
+}
+
+#[test]
+fn only_a_node_that_has_left_during_a_partition_has_its_conflicts_counted_again() {
+    let conflict = || write_behind_a_cut(&[N1], &[N2, N3]).update(N2, "ac").count_lost_writes(1);
+    let leave_and_return = |story: Story| story.leave(&[N1]).settle().at(30).read(N2, "ac").start(&[N1]);
+    leave_and_return(conflict()).count_lost_writes(1).settle().assert_allowed_by(Rule::EstimatedCount);
+    leave_and_return(conflict()).count_lost_writes(2).settle().assert_violates(Property::NoFalseLoss);
+    leave_and_return(conflict().settle().at(20)).count_lost_writes(1).settle().assert_violates(Property::NoFalseLoss);
+}
