@@ -3,6 +3,8 @@
 //! A plan and a seed define a run, and repeating a run gives identical bytes. A `plan 2` runs whole nodes, and its
 //! history is checked afterwards. In a `plan 1`, faults come first, while safety properties are checked all the time.
 //! Then a random core is healed and must agree within a time limit.
+//!
+//! The folder `incident` has the engine of `plan 2`, `plan1` the earlier one, and `tools` the commands for both.
 
 /// Prints a line to standard output.
 #[macro_export]
@@ -12,14 +14,12 @@ macro_rules! say {
     };
 }
 
-pub mod checks;
 mod compat;
 pub mod experiments;
 mod incident;
-pub mod network;
-pub mod plan;
+mod plan1;
 pub mod tools;
-pub mod world;
 
 #[doc(hidden)]
 pub use self::compat::*;
+pub use self::plan1::{checks, network, plan, world};

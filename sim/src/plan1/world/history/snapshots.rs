@@ -26,7 +26,7 @@ fn process_of(host: &Host) -> Process {
 
 impl World {
     /// Notes whether the stores are settled, and what they hold once they have been so for a while.
-    pub(in crate::world) fn write_snapshot_if_due(&mut self) {
+    pub(in crate::plan1::world) fn write_snapshot_if_due(&mut self) {
         let Some(writer) = &self.history else { return };
         if !self.has_whole_nodes() || self.now < writer.next_snapshot {
             return;
