@@ -8,7 +8,7 @@
 //!        <- epochs
 //! ```
 //!
-//! Only `Replica` knows them all. Either `moving` or `epochs` copies and moves the entries, as `switching.rs` decides.
+//! Only `Replica` knows them all. Its `Mode` is either `moving` or `epochs`, which copies and moves the entries.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::AtomicUsize;
@@ -20,9 +20,9 @@ use swimring_proto::member_report::LostValues;
 use swimring_proto::report::{DataCounts, DeathImpact};
 use swimring_ring::KeyHash;
 
-use self::epochs::Epochs;
 #[cfg(feature = "store")]
 pub(crate) use self::epochs::{Receipt, is_segment};
+use self::mode::Mode;
 use self::moving::Moving;
 pub use self::moving::{MESSAGE_BYTES_MAX_MIN, Merger};
 pub use self::outages::missing::Told;
@@ -47,6 +47,7 @@ mod files;
 pub mod fuzzing;
 #[cfg(test)]
 mod golden;
+mod mode;
 pub mod moving;
 mod outages;
 pub mod saving;
@@ -73,9 +74,7 @@ pub struct WriteOptions {
 pub struct Replica<W> {
     pub(crate) stored: Stored<W>,
     pub(crate) saving: Saving,
-    moving: Moving<W>,
-    /// While this is there, `moving` follows no view and has nothing to do.
-    epochs: Option<Box<Epochs<W>>>,
+    mode: Mode<W>,
     switch: Switch,
     /// While a store that syncs has no epochs: the callers that wait for its disk, the earliest step first.
     unsynced: Vec<(Step, W)>,
@@ -89,8 +88,7 @@ impl<W> Replica<W> {
         Self {
             stored: Stored::new(config),
             saving: Saving::default(),
-            moving: Moving::new(config),
-            epochs: None,
+            mode: Mode::Moving(Box::new(Moving::new(config))),
             switch: Switch::default(),
             unsynced: Vec::new(),
             worked: AtomicUsize::new(0),
@@ -173,46 +171,46 @@ impl<W> Replica<W> {
     /// Whether any member is lost. If not, no key is in a gap.
     #[doc(hidden)]
     pub fn has_losses(&self) -> bool {
-        match &self.epochs {
-            Some(epochs) => epochs.has_missing(),
-            None => self.moving.outages.gaps().has_losses(),
+        match &self.mode {
+            Mode::Epochs(epochs, _) => epochs.has_missing(),
+            Mode::Moving(moving) => moving.outages.gaps().has_losses(),
         }
     }
 
     /// The names of the lost members that may have values with so many copies: any, or one at `key_hash`. Empty: there is no gap.
     pub(crate) fn awaited_members(&self, key_hash: Option<KeyHash>, copies: u8) -> BTreeSet<String> {
-        match &self.epochs {
-            Some(epochs) => epochs.awaited_members(key_hash),
-            None => self.moving.outages.gaps().awaited(key_hash, copies),
+        match &self.mode {
+            Mode::Epochs(epochs, _) => epochs.awaited_members(key_hash),
+            Mode::Moving(moving) => moving.outages.gaps().awaited(key_hash, copies),
         }
     }
 
     /// Whether values still lack copies because a member is lost.
     pub fn is_restoring(&self) -> bool {
-        self.moving.outages.gaps().are_being_restored()
+        self.mode.outages().gaps().are_being_restored()
     }
 
     /// What the last deaths have cost, if each value had so many `copies`. `None` if there was no death.
     pub fn toll(&self, now: Instant, copies: u8) -> Option<DeathImpact> {
-        match &self.epochs {
-            Some(epochs) => epochs.toll(now),
-            None => self.moving.outages.toll(now, copies),
+        match &self.mode {
+            Mode::Epochs(epochs, _) => epochs.toll(now),
+            Mode::Moving(moving) => moving.outages.toll(now, copies),
         }
     }
 
     /// The gaps of values with so many copies that have recently ended without these values.
     pub(crate) fn lost_values(&self, now: Instant, copies: u8) -> Option<LostValues> {
-        match &self.epochs {
-            Some(epochs) => epochs.lost_values(now),
-            None => self.moving.outages.lost_values(now, copies),
+        match &self.mode {
+            Mode::Epochs(epochs, _) => epochs.lost_values(now),
+            Mode::Moving(moving) => moving.outages.lost_values(now, copies),
         }
     }
 
     /// The names of the members of the next such gap that is not logged yet.
     pub(crate) fn poll_lost_values(&mut self, copies: u8) -> Option<BTreeSet<String>> {
-        match &mut self.epochs {
-            Some(epochs) => epochs.poll_lost_values(),
-            None => self.moving.outages.poll_lost_values(copies),
+        match &mut self.mode {
+            Mode::Epochs(epochs, _) => epochs.poll_lost_values(),
+            Mode::Moving(moving) => moving.outages.poll_lost_values(copies),
         }
     }
 }

@@ -5,6 +5,8 @@ use std::time::Duration;
 use swimring_membership::Instant;
 
 use super::Replica;
+use super::mode::Mode;
+use super::moving::Moving;
 use super::outages::Losses;
 use super::saving::blocks::Batch;
 use super::saving::reading::Reader;
@@ -20,13 +22,13 @@ impl<W> Replica<W> {
     /// What to tell a store that starts, apart from this node's files.
     pub(crate) fn start_status(&self, now: Instant) -> StartStatus {
         let mut status = StartStatus { time: self.stored.time(now), ..StartStatus::default() };
-        status.addendum.members = Some(self.moving.members());
+        status.addendum.members = Some(self.mode.moving().map_or(0, Moving::members));
         // A store that is just taking its files does not serve yet.
         if !self.stored.past.has_files {
             status.history = self.stored.history(now);
             status.addendum.losses = Losses {
-                outages: self.moving.outages.gaps().told(now),
-                missing: self.moving.outages.missing().told(now),
+                outages: self.mode.outages().gaps().told(now),
+                missing: self.mode.outages().missing().told(now),
             };
         }
         status
@@ -35,10 +37,8 @@ impl<W> Replica<W> {
     /// Continues the time, the history and the gaps of the saved values. To be called before they are taken.
     pub(crate) fn continue_history(&mut self, now: Instant, resumption: &Resumption) {
         self.saving.continue_history(now, &mut self.stored, resumption);
-        if self.epochs.is_some() {
-            return;
-        }
-        self.moving.continue_outages(
+        let Mode::Moving(moving) = &mut self.mode else { return };
+        moving.continue_outages(
             now,
             &self.stored,
             resumption.losses_with_lacking(),
@@ -48,41 +48,46 @@ impl<W> Replica<W> {
 
     /// Takes the entries of one group of saved values, whatever the limits say. Returns how many values it has left out.
     pub(crate) fn take_saved(&mut self, now: Instant, reader: &mut Reader, group: usize, taking: Taking) -> usize {
-        if let Some(epochs) = &mut self.epochs {
-            let mut entries = reader.entries.take_group(group);
-            for change in &mut entries {
-                self.saving.restore_deadline(now, &self.stored, change, taking);
+        let moving = match &mut self.mode {
+            Mode::Moving(moving) => moving,
+            Mode::Epochs(epochs, _) => {
+                let mut entries = reader.entries.take_group(group);
+                for change in &mut entries {
+                    self.saving.restore_deadline(now, &self.stored, change, taking);
+                }
+                epochs.take_saved(now, &mut self.stored, group as u16, reader.positions.as_ref(), entries);
+                return 0;
             }
-            epochs.take_saved(now, &mut self.stored, group as u16, reader.positions.as_ref(), entries);
-            return 0;
-        }
+        };
         let mut left_out = 0;
         for mut change in reader.entries.take_group(group) {
-            if taking.doubts(&change) && !self.moving.outages.gaps().cover(change.place, change.copies) {
+            if taking.doubts(&change) && !moving.outages.gaps().cover(change.place, change.copies) {
                 left_out += usize::from(!change.is_deleted);
                 continue;
             }
             self.saving.restore_deadline(now, &self.stored, &mut change, taking);
-            self.moving.take_saved_entry(now, &mut self.stored, change);
+            moving.take_saved_entry(now, &mut self.stored, change);
         }
         left_out
     }
 
     pub(crate) fn resume(&mut self, now: Instant, time_of_day: Duration, has_files_to_replace: bool) {
         self.saving.resume(now, &mut self.stored, time_of_day, has_files_to_replace);
-        self.moving.check_all(now);
-        if let Some(epochs) = &mut self.epochs {
-            // New notes would not follow from what this node's own files have.
-            if has_files_to_replace {
-                self.saving.abandon_log(&mut self.stored);
+        match &mut self.mode {
+            Mode::Moving(moving) => moving.check_all(now),
+            Mode::Epochs(epochs, _) => {
+                // New notes would not follow from what this node's own files have.
+                if has_files_to_replace {
+                    self.saving.abandon_log(&mut self.stored);
+                }
+                epochs.begin_epoch(now, &mut self.stored);
             }
-            epochs.begin_epoch(now, &mut self.stored);
         }
     }
 
     /// What positions have to refer to, under epochs.
     pub(crate) fn scheme(&self) -> Option<Scheme> {
-        self.epochs.as_ref().map(|epochs| epochs.positions.scheme)
+        self.mode.epochs().map(|epochs| epochs.positions.scheme)
     }
 
     /// Lets the store vouch for the processes whose files it has taken under its present scheme.
@@ -98,12 +103,12 @@ impl<W> Replica<W> {
     }
 
     pub(crate) fn continue_rewrite(&mut self, bytes_max: usize) -> bool {
-        self.saving.continue_rewrite(&mut self.stored, self.epochs.as_ref().map(|epochs| &epochs.positions), bytes_max)
+        self.saving.continue_rewrite(&mut self.stored, self.mode.epochs().map(|epochs| &epochs.positions), bytes_max)
     }
 
     /// Confirms nothing more, so that the last batch can say that the files are complete.
     pub(crate) fn close(&mut self) {
-        if let Some(epochs) = &mut self.epochs {
+        if let Mode::Epochs(epochs, _) = &mut self.mode {
             epochs.close(&mut self.stored);
         }
     }
@@ -115,7 +120,7 @@ impl<W> Replica<W> {
             let saved = self.unsynced.partition_point(|(awaited, _)| *awaited <= step);
             self.stored.released.extend(self.unsynced.drain(..saved).map(|(_, caller)| caller));
         }
-        if let Some(epochs) = &mut self.epochs {
+        if let Mode::Epochs(epochs, _) = &mut self.mode {
             epochs.on_saved(now, &mut self.stored);
         }
     }
@@ -130,11 +135,11 @@ impl<W> Replica<W> {
 
     fn seal(&self) -> Option<Seal> {
         let syncs = self.stored.durability.policy == SavePolicy::Synced;
-        let has_ended = self.epochs.as_ref().is_some_and(|epochs| epochs.is_closed()) && !self.has_unsaved();
+        let has_ended = self.mode.epochs().is_some_and(|epochs| epochs.is_closed()) && !self.has_unsaved();
         let mut complete_for =
-            if self.epochs.is_some() { self.stored.durability.predecessors.clone() } else { Vec::new() };
+            if self.follows_epochs() { self.stored.durability.predecessors.clone() } else { Vec::new() };
         complete_for.extend((syncs || has_ended).then_some(self.stored.config.process_id));
-        (self.epochs.is_some() || syncs && self.stored.past.history.since == 0)
+        (self.follows_epochs() || syncs && self.stored.past.history.since == 0)
             .then(|| Seal { scheme: self.scheme(), complete_for })
     }
 
@@ -150,12 +155,14 @@ impl<W> Replica<W> {
         hash_sample: u64,
         copies: u8,
     ) -> Option<Batch> {
-        if self.saving.follow_clock(now, &mut self.stored, time_of_day) {
+        if self.saving.follow_clock(now, &mut self.stored, time_of_day)
+            && let Mode::Moving(moving) = &mut self.mode
+        {
             // Timers may be due.
-            self.moving.check_all(now);
+            moving.check_all(now);
         }
         let mut batch =
-            self.saving.take_batch(now, &mut self.stored, &self.moving.outages, time_of_day, hash_sample, copies)?;
+            self.saving.take_batch(now, &mut self.stored, self.mode.outages(), time_of_day, hash_sample, copies)?;
         batch.trailer.seal = self.seal();
         Some(batch)
     }

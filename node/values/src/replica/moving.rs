@@ -29,6 +29,7 @@ pub use self::merging::Merger;
 use self::outdated::OutdatedBases;
 use self::peers::Peers;
 use self::requests::Requests;
+pub(super) use self::retired::Retired;
 use super::outages::{Observation, Outages};
 use super::stored::view::ClusterView;
 use super::stored::{Access, StoreConfig, Stored, cells};
@@ -54,6 +55,7 @@ mod peer;
 mod peers;
 mod progress;
 mod requests;
+mod retired;
 mod starting;
 mod store_tree;
 mod window;
@@ -88,10 +90,10 @@ pub(super) struct Moving<W> {
     guesses: Guesses,
     outdated: OutdatedBases,
     barrier: Barrier,
-    conflicts: Conflicts,
+    pub(super) conflicts: Conflicts,
     first_deadlines: FirstDeadlines,
     majority: Majority,
-    merger: Option<Arc<dyn Merger>>,
+    pub(super) merger: Option<Arc<dyn Merger>>,
 }
 
 impl<W> Moving<W> {
@@ -106,7 +108,7 @@ impl<W> Moving<W> {
             checks: Checks::new(config.layout),
             requests: Requests::default(),
             awaits_files: false,
-            outages: Outages::new(Instance { node: config.me, life: config.process_id }),
+            outages: Self::no_outages(config),
             guesses: Guesses::default(),
             outdated: OutdatedBases::default(),
             barrier: Barrier::default(),
@@ -115,6 +117,10 @@ impl<W> Moving<W> {
             majority: Majority::default(),
             merger: None,
         }
+    }
+
+    fn no_outages(config: StoreConfig) -> Outages {
+        Outages::new(Instance { node: config.me, life: config.process_id })
     }
 
     /// Follows a new view, which `stored` has already.
@@ -160,17 +166,6 @@ impl<W> Moving<W> {
         self.send_pending(now, stored);
         self.checks.begin_all(now);
         self.assert_invariants(stored);
-    }
-
-    /// Forgets all, because epochs take over. Returns the callers that wait for copies, with their key hashes.
-    pub(super) fn retire(&mut self, stored: &mut Stored<W>) -> Vec<(KeyHash, W)> {
-        let retired = std::mem::replace(self, Self::new(self.config));
-        self.merger = retired.merger;
-        self.conflicts = retired.conflicts;
-        self.peers = retired.peers.emptied();
-        self.requests = retired.requests.emptied();
-        stored.released.extend(retired.claims.into_callers());
-        retired.awaited.into_callers().collect()
     }
 
     /// Whether other nodes may have served this node's keys before this view.

@@ -8,6 +8,7 @@ use swimring_proto::epochs::{Readiness, StoreStatus};
 
 use super::Replica;
 use super::epochs::Epochs;
+use super::mode::Mode;
 use super::outages::gaps::{OutageReport, Return};
 use super::stored::durability::SavePolicy;
 use super::stored::entries::{COPIES_MAX, Entry, Room};
@@ -37,26 +38,36 @@ impl<W> Replica<W> {
         let chosen = view.majority.as_ref().and_then(|majority| majority.chosen.clone());
         let chosen = chosen.filter(|chosen| !self.switch.ended_eras.contains(&chosen.lists.era()));
         let era = chosen.as_ref().map(|chosen| chosen.lists.era());
-        let ended = self.epochs.take_if(|epochs| Some(epochs.positions.scheme.era) != era);
-        let awaited = ended.map(|ended| self.end_era(ended));
-        match chosen {
-            Some(chosen) => self.follow_epochs(now, &view, chosen, awaited.is_some()),
-            None => {
-                self.moving.follow(now, &mut self.stored, Arc::clone(&view));
+        let awaited = self.end_other_era(era);
+        if let Some(chosen) = &chosen {
+            self.begin_era(now, &view, chosen, awaited.is_some());
+        }
+        match &mut self.mode {
+            Mode::Epochs(epochs, retired) => {
+                let chosen = chosen.expect("an era ends with its lists");
+                if chosen.lists.is_settled() {
+                    // A start from the files without epochs has to know where the values are.
+                    retired.outages.note_restored(now, self.stored.time(now), &chosen.ring, |_, _| Return::WithValues);
+                }
+                epochs.follow(now, &mut self.stored, Arc::clone(&view), chosen);
+            }
+            Mode::Moving(moving) => {
+                moving.follow(now, &mut self.stored, Arc::clone(&view));
                 if let Some(awaited) = awaited {
-                    self.moving.outages.hear(
-                        now,
-                        &view.ring,
-                        awaited.into_iter().map(OutageReport::of_unknown_member).collect(),
-                    );
+                    let outages = awaited.into_iter().map(OutageReport::of_unknown_member).collect();
+                    moving.outages.hear(now, &view.ring, outages);
                 }
             }
         }
         self.saving.follow(&mut self.stored, &view);
     }
 
-    /// Returns the absent holders for which it has waited.
-    fn end_era(&mut self, mut epochs: Box<Epochs<W>>) -> Vec<NodeId> {
+    /// Ends the present era unless it is this one. Returns the absent holders for which it has waited.
+    fn end_other_era(&mut self, era: Option<u64>) -> Option<Vec<NodeId>> {
+        let Mode::Epochs(epochs, retired) = &mut self.mode else { return None };
+        if Some(epochs.positions.scheme.era) == era {
+            return None;
+        }
         let awaited = epochs.awaited_nodes();
         epochs.close(&mut self.stored);
         self.switch.ended_eras.push(epochs.positions.scheme.era);
@@ -64,33 +75,30 @@ impl<W> Replica<W> {
         self.switch.wanted_copies = epochs.wanted_copies;
         self.stored.durability.predecessors.clear();
         self.stored.entries.log.has_positions = false;
-        awaited
+        self.mode = Mode::Moving(Box::new(retired.resume(self.stored.config)));
+        Some(awaited)
     }
 
-    fn follow_epochs(&mut self, now: Instant, view: &Arc<ClusterView>, chosen: Arc<Chosen>, had_other_era: bool) {
+    /// Does nothing if epochs are on.
+    fn begin_era(&mut self, now: Instant, view: &Arc<ClusterView>, chosen: &Arc<Chosen>, had_other_era: bool) {
+        let Mode::Moving(moving) = &mut self.mode else { return };
         let stored = &mut self.stored;
-        let epochs = self.epochs.get_or_insert_with(|| {
-            stored.entries.log_removal_of_moved(now, Duration::ZERO);
-            stored.entries.log.has_positions = true;
-            let mut epochs = Epochs::new(stored, Arc::clone(view), Arc::clone(&chosen), self.switch.last_request);
-            epochs.wanted_copies = self.switch.wanted_copies;
-            for (key_hash, caller) in self.moving.retire(stored) {
-                epochs.inherit(now, key_hash, caller);
-            }
-            // This node was in a second cluster, whose values give way.
-            if had_other_era
-                && !stored.entries.is_empty()
-                && let Some(own) = &view.own
-            {
-                epochs.note_loss(now, own.name.to_string());
-            }
-            Box::new(epochs)
-        });
-        if chosen.lists.is_settled() {
-            // A start from the files without epochs has to know where the values are.
-            self.moving.outages.note_restored(now, stored.time(now), &chosen.ring, |_, _| Return::WithValues);
+        stored.entries.log_removal_of_moved(now, Duration::ZERO);
+        stored.entries.log.has_positions = true;
+        let mut epochs = Epochs::new(stored, Arc::clone(view), Arc::clone(chosen), self.switch.last_request);
+        epochs.wanted_copies = self.switch.wanted_copies;
+        let (retired, callers) = moving.retire(stored);
+        for (key_hash, caller) in callers {
+            epochs.inherit(now, key_hash, caller);
         }
-        epochs.follow(now, stored, Arc::clone(view), chosen);
+        // This node was in a second cluster, whose values give way.
+        if had_other_era
+            && !stored.entries.is_empty()
+            && let Some(own) = &view.own
+        {
+            epochs.note_loss(now, own.name.to_string());
+        }
+        self.mode = Mode::Epochs(Box::new(epochs), Box::new(retired));
     }
 
     /// Sets how many copies the store's own services want, and whether it saves. To be called before the first view.
@@ -101,22 +109,23 @@ impl<W> Replica<W> {
     }
 
     pub(crate) fn follows_epochs(&self) -> bool {
-        self.epochs.is_some()
+        matches!(self.mode, Mode::Epochs(..))
     }
 
     pub(crate) fn status(&self) -> StoreStatus {
-        if let Some(epochs) = &self.epochs {
-            return epochs.status(&self.stored);
-        }
+        let moving = match &self.mode {
+            Mode::Epochs(epochs, _) => return epochs.status(&self.stored),
+            Mode::Moving(moving) => moving,
+        };
         let past = &self.stored.past;
         let is_blank = !past.has_files && past.history.since == 0 && self.stored.entries.is_empty();
         let majority = self.stored.view.as_ref().and_then(|view| view.majority.as_ref());
-        let has_gap = || !self.moving.outages.gaps().awaited(None, self.switch.wanted_copies).is_empty();
+        let has_gap = || !moving.outages.gaps().awaited(None, self.switch.wanted_copies).is_empty();
         let readiness = match (is_blank, past.is_loading) {
             _ if majority.is_none_or(|majority| majority.chosen.is_some()) => Readiness::Unable,
             (true, true) => Readiness::Starting,
             (true, false) => Readiness::Blank,
-            (false, false) if self.moving.has_passed_barrier() && !has_gap() => Readiness::Ready,
+            (false, false) if moving.has_passed_barrier() && !has_gap() => Readiness::Ready,
             (false, _) => Readiness::Busy,
         };
         StoreStatus {

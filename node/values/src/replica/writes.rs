@@ -5,6 +5,7 @@ use std::cell::Cell;
 use swimring_membership::Instant;
 use swimring_ring::KeyHash;
 
+use super::mode::Mode;
 use super::stored::agenda::outbox_of;
 use super::stored::collection::{self, Collection, ELEMENT_BYTES};
 use super::stored::entries::{
@@ -120,7 +121,7 @@ impl<W> Replica<W> {
         options: WriteOptions,
         basis: Basis,
     ) -> u64 {
-        let version = self.moving.version_for(now, &mut self.stored, key_hash, content.key(), options.copies, basis);
+        let version = self.version_for(now, key_hash, content.key(), options.copies, basis);
         let writes = self.get(now, key_hash, content.key()).map_or(0, Entry::writes).saturating_add(1);
         let key = self.stored.entries.key_number(content.key());
         let due = entity::due(&content);
@@ -140,13 +141,25 @@ impl<W> Replica<W> {
         version
     }
 
+    fn version_for(&mut self, now: Instant, key_hash: KeyHash, key: &[u8], copies: u8, basis: Basis) -> u64 {
+        if basis == Basis::Attempt
+            && let Some(held) = self.stored.entries.find(key_hash, key).map(Entry::version)
+        {
+            return self.stored.version_after(now, key_hash, held);
+        }
+        match &mut self.mode {
+            Mode::Epochs(..) => self.stored.next_version(now),
+            Mode::Moving(moving) => moving.version_for(now, &mut self.stored, key_hash, key, copies, basis),
+        }
+    }
+
     /// Under epochs, only the owner's writes may change an arc, whatever a caller has overlooked.
     fn may_write(&self, key_hash: KeyHash) -> bool {
-        self.epochs.is_none() || self.stored.serving.has(key_hash)
+        !self.follows_epochs() || self.stored.serving.has(key_hash)
     }
 
     fn may_grow(&self, key_hash: KeyHash) -> bool {
-        self.epochs.as_ref().is_none_or(|epochs| epochs.may_grow(&self.stored, key_hash))
+        self.mode.epochs().is_none_or(|epochs| epochs.may_grow(&self.stored, key_hash))
     }
 
     fn copy(
@@ -158,19 +171,19 @@ impl<W> Replica<W> {
         options: WriteOptions,
     ) {
         self.switch.wanted_copies = self.switch.wanted_copies.max(options.copies);
-        match &mut self.epochs {
-            Some(epochs) => epochs.copy(&mut self.stored, key_hash, change.key, edits),
-            None => {
+        match &mut self.mode {
+            Mode::Epochs(epochs, _) => epochs.copy(&mut self.stored, key_hash, change.key, edits),
+            Mode::Moving(moving) => {
                 self.stored.durability.next_step();
-                self.moving.copy(now, key_hash, change, options.copies, options.awaits_copies);
+                moving.copy(now, key_hash, change, options.copies, options.awaits_copies);
             }
         }
     }
 
     fn sweep(&mut self, now: Instant) -> bool {
-        match &mut self.epochs {
-            Some(epochs) => epochs.sweep(now, &mut self.stored),
-            None => self.moving.sweep(now, &mut self.stored),
+        match &mut self.mode {
+            Mode::Epochs(epochs, _) => epochs.sweep(now, &mut self.stored),
+            Mode::Moving(moving) => moving.sweep(now, &mut self.stored),
         }
     }
 
@@ -203,7 +216,7 @@ impl<W> Replica<W> {
             self.make_room(now, key_hash, Room::for_bytes(cached_bytes + bytes + elements * ELEMENT_BYTES))?;
         }
         let WriteOptions { expires, copies, .. } = options;
-        let version = self.moving.version_for(now, &mut self.stored, key_hash, key, copies, Basis::EarlierValue);
+        let version = self.version_for(now, key_hash, key, copies, Basis::EarlierValue);
         self.stored.entries.edit(Edited { key_hash, key, edits, version, expires, writes, copies }).ok_or(Full)?;
         let change =
             VersionRef { group: self.stored.group(key_hash), key: self.stored.entries.key_number(key), version };
@@ -240,7 +253,7 @@ impl<W> Replica<W> {
         let held_copies = self.get(now, key_hash, key).filter(|_| self.may_write(key_hash)).map(Entry::copies);
         // In a gap, the value may be at a lost member, and must not come back with it.
         if held_copies.is_some()
-            || basis == Basis::Nothing && self.moving.outages.gaps().cover(key_hash, options.copies)
+            || basis == Basis::Nothing && self.mode.outages().gaps().cover(key_hash, options.copies)
         {
             let copies = held_copies.unwrap_or(0).max(options.copies);
             let options = WriteOptions { copies, expires: Some(entries::deletion_ends(now)), ..options };
@@ -258,7 +271,7 @@ impl<W> Replica<W> {
         basis: Basis,
     ) {
         let WriteOptions { expires, copies, .. } = options;
-        let version = self.moving.version_for(now, &mut self.stored, key_hash, content.key(), copies, basis);
+        let version = self.version_for(now, key_hash, content.key(), copies, basis);
         let change = VersionRef {
             group: self.stored.group(key_hash),
             key: self.stored.entries.key_number(content.key()),

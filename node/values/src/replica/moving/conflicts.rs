@@ -66,7 +66,7 @@ pub(crate) struct LostWrites {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Conflicts {
+pub(crate) struct Conflicts {
     lost: LostWrites,
     /// The numbers of the keys that have counted since the last barrier. The other side sends a key once for each copy.
     counted: BTreeSet<u64>,
@@ -165,13 +165,15 @@ impl<W> Moving<W> {
             }
         }
     }
+}
 
+impl Conflicts {
     pub(crate) fn lost_writes(&self) -> LostWrites {
-        self.conflicts.lost
+        self.lost
     }
 
     /// Takes the key hashes of the writes that have lost since the last call.
     pub(crate) fn poll_lost_writes(&mut self) -> Vec<KeyHash> {
-        std::mem::take(&mut self.conflicts.unlogged)
+        std::mem::take(&mut self.unlogged)
     }
 }

@@ -53,11 +53,7 @@ impl<W> Moving<W> {
         copies: u8,
         basis: Basis,
     ) -> u64 {
-        if basis == Basis::Attempt
-            && let Some(held) = stored.entries.find(key_hash, key).map(Entry::version)
-        {
-            self.version_after(now, stored, key_hash, held)
-        } else if basis == Basis::EarlierValue
+        if basis == Basis::EarlierValue
             && self.may_lack(stored, key_hash, key, copies)
             && is_guess(stored.time(now) / DIVISOR)
         {
@@ -69,20 +65,6 @@ impl<W> Moving<W> {
         } else {
             stored.next_version(now)
         }
-    }
-
-    /// The lowest version above `held` that no other key of this key hash has. Offers and claims tell those apart by their versions.
-    pub(super) fn version_after(&mut self, now: Instant, stored: &mut Stored<W>, key_hash: KeyHash, held: u64) -> u64 {
-        // The next turn still needs a later time than this one.
-        stored.next_version(now);
-        let group = stored.entries.group(stored.group(key_hash).into());
-        let is_taken = |version| group.iter().any(|entry| entry.version() == version && entry.place() == key_hash);
-        let mut version = held + 1;
-        while is_taken(version) {
-            version += 1;
-        }
-        stored.versions.raise_to(version);
-        version
     }
 
     pub(super) fn next_guess(&mut self, now: Instant, stored: &mut Stored<W>, key_hash: KeyHash) -> u64 {

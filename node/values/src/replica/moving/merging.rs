@@ -2,7 +2,6 @@
 
 use std::cmp::Ordering;
 use std::panic::RefUnwindSafe;
-use std::sync::Arc;
 use std::time::Duration;
 
 use swimring_membership::Instant;
@@ -23,11 +22,6 @@ pub trait Merger: Send + Sync + RefUnwindSafe + std::fmt::Debug {
 }
 
 impl<W> Moving<W> {
-    /// Sets the merge functions.
-    pub(crate) fn set_merger(&mut self, merger: Arc<dyn Merger>) {
-        self.merger = Some(merger);
-    }
-
     /// Takes an entry of another process if it is newer than what this node has.
     pub(super) fn merge(
         &mut self,

@@ -43,7 +43,7 @@ impl<W> Moving<W> {
             .find(key_hash, key)
             .map(Entry::version)
             .filter(|base| !is_guess(*base) && *base <= lost_at)?;
-        let version = self.version_after(now, stored, key_hash, base);
+        let version = stored.version_after(now, key_hash, base);
         self.outdated.0.insert(stored.entries.key_number(key), version);
         Some(version)
     }

@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use swimring_membership::Instant;
+use swimring_ring::KeyHash;
 
 use super::Stored;
 use super::counter::Writer;
@@ -94,6 +95,20 @@ impl<W> Stored<W> {
         self.clock.begin();
         self.versions.last = self.time(now).max(self.versions.last + 1);
         self.versions.last
+    }
+
+    /// The lowest version above `held` that no other key of this key hash has. Offers and claims tell those apart by their versions.
+    pub(crate) fn version_after(&mut self, now: Instant, key_hash: KeyHash, held: u64) -> u64 {
+        // The next turn still needs a later time than this one.
+        self.next_version(now);
+        let group = self.entries.group(self.group(key_hash).into());
+        let is_taken = |version| group.iter().any(|entry| entry.version() == version && entry.place() == key_hash);
+        let mut version = held + 1;
+        while is_taken(version) {
+            version += 1;
+        }
+        self.versions.raise_to(version);
+        version
     }
 
     /// Advances the clock to a version of another node. Otherwise both nodes could give the next number to their next change.

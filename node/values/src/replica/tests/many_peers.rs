@@ -195,7 +195,7 @@ impl Stores {
     }
 
     fn count_passed(&self) -> usize {
-        self.all.iter().filter(|store| store.moving.has_passed_barrier()).count()
+        self.all.iter().filter(|store| store.mode.moving().unwrap().has_passed_barrier()).count()
     }
 }
 
@@ -215,10 +215,11 @@ fn a_store_that_begins_the_barrier_anew_waits_for_new_answers_of_all() {
     let mut stores = Stores::new();
     stores.run(None);
     let now = stores.now;
-    stores.all[PEERS / 2].moving.check_all(now);
+    let Mode::Moving(moving) = &mut stores.all[PEERS / 2].mode else { panic!("epochs are off") };
+    moving.check_all(now);
     stores.all[PEERS].continue_history(now, &Resumption::default());
     stores.run(Some(PEERS / 2));
-    assert!(!stores.all[PEERS].moving.has_passed_barrier());
+    assert!(!stores.all[PEERS].mode.moving().unwrap().has_passed_barrier());
     stores.run(None);
     assert_eq!(stores.count_passed(), PEERS + 1);
 }
