@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::limits;
 use crate::incident::anomalies::{SNAPSHOT_DELAY, by_key, episodes};
 use crate::incident::history::{
-    Found, History, Links, NodeState, Nodes, Operation, Period, Process, Snapshot, overlap,
+    Found, History, Links, NEVER, NodeState, Nodes, Operation, Period, PlayedStep, Process, Snapshot, overlap,
 };
 use crate::incident::script::{Command, DiskAction, Verb};
 use crate::incident::settings::Settings;
@@ -212,11 +212,15 @@ impl<'a> Circumstances<'a> {
 
     /// After a stop of all nodes, the cluster's clock goes on from the median of theirs.
     pub(super) fn has_restarted_with_wrong_clocks(&self, period: &Period) -> bool {
-        let steps = self
-            .history
-            .steps
-            .iter()
-            .filter(|step| step.text.starts_with("clock") && step.periods[0].start < period.end);
+        let episodes = self.with_episodes(period);
+        // Without a duration, a step is over at once, and its clocks stay wrong.
+        let is_in_force = |step: &PlayedStep| {
+            step.periods.iter().any(|wrong| {
+                let end = if step.text.contains(" for ") { wrong.end } else { NEVER };
+                overlap(&(wrong.start..end), &(episodes.start..period.end))
+            })
+        };
+        let steps = self.history.steps.iter().filter(|step| step.text.starts_with("clock") && is_in_force(step));
         let wrong: Nodes = steps.flat_map(|step| step.nodes.clone()).collect();
         let has_stopped = |now: &Snapshot| now.nodes.iter().all(|node| !node.process.exists());
         2 * wrong.len() >= self.last().nodes_with(|node| node.process != Process::Spare).len()

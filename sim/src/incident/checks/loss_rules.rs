@@ -8,7 +8,7 @@ use super::circumstances::{Circumstances, is_serving};
 use super::limits;
 use crate::incident::anomalies::{CLOCK_SKEW, Miss};
 use crate::incident::findings::Rule;
-use crate::incident::history::{NEVER, Nodes, Operation, Period, Process, Snapshot, overlap};
+use crate::incident::history::{DiskLoss, NEVER, Nodes, Operation, Period, Process, Snapshot, overlap};
 use crate::incident::script::{Kind, Verb};
 use crate::incident::settings::lifetime;
 
@@ -35,6 +35,8 @@ pub(super) struct Case<'a> {
     pub(super) reader: &'a Operation,
     /// From the write to the reader.
     period: Period,
+    /// Only a fault in this part of it explains the miss. Before it, a settled cluster has still had the write.
+    unseen: Period,
 }
 
 impl<'a> Case<'a> {
@@ -43,7 +45,10 @@ impl<'a> Case<'a> {
         let reader = &run.history.operations[miss.reader];
         let key = write.key.expect("only values are missed");
         let kind = run.history.keys[key].kind.expect("only keys with a kind are checked");
-        Self { run, miss, key, kind, write, reader, period: write.time.start..reader.time.end }
+        let has_seen = |read: &&Operation| read.found_writes().is_some_and(|found| found.contains(&miss.write));
+        let witness = run.settled_reads(key, reader.time.start).rfind(has_seen);
+        let unseen = witness.unwrap_or(write).time.start..reader.time.end;
+        Self { run, miss, key, kind, write, reader, period: write.time.start..reader.time.end, unseen }
     }
 
     pub(super) fn rule(&self) -> Option<Rule> {
@@ -144,7 +149,7 @@ impl<'a> Case<'a> {
     /// For each ready side whose nodes have all begun without values since the cluster was settled: whether one of them
     /// has restarted, instead of being new.
     pub(super) fn sides_without_past(&self) -> impl Iterator<Item = bool> {
-        self.run.episodes_in(&self.period).flat_map(move |episode| {
+        self.run.episodes_in(&self.unseen).flat_map(move |episode| {
             let snapshots = self.run.around(&episode);
             let new = snapshots[0].nodes_with(|node| node.process == Process::Spare);
             let down = &snapshots[0].nodes_with(|node| !node.process.exists()) - &new;
@@ -181,11 +186,11 @@ impl<'a> Case<'a> {
         if !self.reader.is_done() && !self.run.last().nodes.iter().any(|node| node.is_ready && is_serving(node)) {
             return Some(Rule::AwaitsMembers);
         }
-        self.run.has_given_up(&self.period).then_some(Rule::GivenUp)
+        self.run.has_given_up(&self.unseen).then_some(Rule::GivenUp)
     }
 
     fn rule_of_lost_holders(&self) -> Option<Rule> {
-        let lost = self.run.lost_holders(&self.period, self.key);
+        let lost = self.run.lost_holders(&self.unseen, self.key);
         if !self.run.settings.saves {
             return (!lost.is_empty() || self.has_lost_spare_copies()).then_some(Rule::HoldersLost);
         }
@@ -220,10 +225,10 @@ impl<'a> Case<'a> {
             let is_gone =
                 |holder: &usize| self.has_lost_files(*holder) || !self.run.last().nodes[*holder].process.exists();
             let lacks_holder =
-                self.run.lost_holders(&self.period, self.key).iter().any(|holders| holders.iter().any(is_gone));
+                self.run.lost_holders(&self.unseen, self.key).iter().any(|holders| holders.iter().any(is_gone));
             return (self.reader.is_in_gap && lacks_holder).then_some(Rule::Gap);
         }
-        has_resumed_without(self.run, self.key, self.write, &self.period).then_some(Rule::MostCrashed)
+        has_resumed_without(self.run, self.key, self.write, &self.unseen).then_some(Rule::MostCrashed)
     }
 
     /// While a holder is silent, the owner puts the copy at any other node.
@@ -233,7 +238,7 @@ impl<'a> Case<'a> {
         }
         let owners = self.run.holders_in(&self.write.time, self.key);
         self.run.episodes.iter().filter(|episode| overlap(episode, &self.write.time)).any(|episode| {
-            let lost = self.run.lost_in(&(self.period.start..episode.end.min(self.period.end)));
+            let lost = self.run.lost_in(&(self.unseen.start..episode.end.min(self.period.end)));
             lost.len() > self.run.settings.copies.into() && owners.iter().any(|holders| lost.contains(&holders[0]))
         })
     }
@@ -254,7 +259,13 @@ impl<'a> Case<'a> {
                 || has_dropped && self.period.start + TOMBSTONE_LASTS <= self.period.end
         };
         let holders = self.run.holders_in(&self.write.time, self.key);
-        self.run.history.disk_losses.iter().any(|loss| loss.at < self.period.end)
+        // A node replaces its spoilt files once it runs again.
+        let is_replaced = |loss: &DiskLoss| {
+            let mut since =
+                self.run.history.snapshots.iter().filter(|now| (loss.at..self.period.start).contains(&now.at));
+            since.any(|now| now.is_settled && now.nodes[loss.node].process.exists())
+        };
+        self.run.history.disk_losses.iter().any(|loss| loss.at < self.period.end && !is_replaced(loss))
             && self
                 .run
                 .around(&self.period)

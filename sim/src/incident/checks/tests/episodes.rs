@@ -79,3 +79,26 @@ fn lost_holders_lose_no_later_message() {
     sent().read(N1, "b").read_inbox(N1, "").assert_violates(Property::MessageArrives);
     sent().read(N1, "b").read_inbox(N1, "a").assert_violates(Property::MessageArrives);
 }
+
+#[test]
+fn lost_holders_excuse_no_loss_of_a_write_that_has_outlived_them() {
+    let restarted = || Story::of(DEFAULT).update(N1, "a").at(10).restart(HOLDERS).at(20);
+    restarted().read(N1, "").assert_allowed_by(Rule::HoldersLost);
+    restarted().read(N1, "a").at(30).read(N1, "").assert_violates(Property::ValueSurvives);
+}
+
+#[test]
+fn clocks_that_are_right_again_excuse_no_late_expiry() {
+    let locked = |step| Story::of(SAVING).kind(Kind::Lock).step(step, ALL).at(5).update(N1, "a");
+    let late = |step| locked(step).at(10).restart(ALL).at(40).read(N1, "a");
+    late("clock behind=1h").assert_allowed_by(Rule::WrongClocks);
+    late("clock behind=1h for 1s").assert_violates(Property::ExpiresOnTime);
+}
+
+#[test]
+fn old_files_bring_no_value_back_once_their_node_has_replaced_them() {
+    let spoilt = || Story::of(SAVING).update(N1, "a").at(5).crash(&[N3]).spoil_files(&[N3]);
+    let refill = |story: Story| story.settle().at(10).delete(N1).at(20).crash(HOLDERS).start(&[N3]).settle().at(30);
+    refill(spoilt()).read(N3, "a").assert_allowed_by(Rule::OldFiles);
+    refill(spoilt().start(&[N3])).read(N3, "a").assert_violates(Property::DeletionSurvives);
+}
