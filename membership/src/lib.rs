@@ -31,6 +31,7 @@ extern crate std;
 
 mod backoff;
 pub mod codec;
+mod commitments;
 mod config;
 mod event;
 mod formats;
@@ -51,6 +52,7 @@ mod token_bucket;
 pub mod wire;
 
 pub use backoff::Backoff;
+pub use commitments::Commitments;
 pub use config::{Config, InvalidConfig, Preset, Settings};
 pub use event::{Event, Stats};
 pub use formats::Formats;

@@ -5,7 +5,7 @@
 //!
 //! # How a later release adds a field
 //!
-//! - [`Record::mint_with_offers`] writes the field after [`Body`] and all fields added before it, with [`codec::encode`]. Fields
+//! - [`Record::mint_with`] writes the field after [`Body`] and all fields added before it, with [`codec::encode`]. Fields
 //!   are found by their position, so only the last one may be left out if it has its default.
 //! - [`Record::parse`] reads the field from the bytes after [`Body`], with [`codec::decode_appended`]. That returns the
 //!   default for a record of a release without the field. It must not refuse a value, since earlier releases accept the
@@ -25,7 +25,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::codec::{self, Malformed};
 use crate::offers::OFFERS_BYTES_MAX;
-use crate::{Formats, Impairment, Incarnation, Name, NodeId, Offers, Peer};
+use crate::{Commitments, Formats, Impairment, Incarnation, Name, NodeId, Offers, Peer};
 
 /// The most tags of a node.
 pub const TAGS_MAX: usize = 16;
@@ -48,7 +48,7 @@ const _: () =
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 #[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum Phase {
-    /// Started, but not able to serve yet.
+    /// Not able to serve: the node has just started, or has given up its keys because of a fault.
     Joining,
     /// Serving. Only a ready node owns keys.
     Ready,
@@ -149,6 +149,7 @@ struct Inner {
     formats: Formats,
     offers: Offers,
     impairment: Option<Impairment>,
+    commitments: Commitments,
     bytes: Vec<u8>,
     hash: u128,
 }
@@ -169,6 +170,28 @@ struct Body {
     signature: Vec<u8>,
 }
 
+/// The fields that follow the formats, in wire order.
+#[derive(Debug, Default)]
+pub(crate) struct Appended {
+    pub(crate) offers: Offers,
+    pub(crate) impairment: Option<Impairment>,
+    pub(crate) commitments: Commitments,
+}
+
+impl Appended {
+    /// Leaves out the last fields if they have their defaults.
+    fn encode(&self, bytes: &mut Vec<u8>) {
+        let Self { offers, impairment, commitments } = self;
+        if *commitments != Commitments::default() {
+            codec::encode(&(offers, impairment, commitments), bytes);
+        } else if impairment.is_some() {
+            codec::encode(&(offers, impairment), bytes);
+        } else if *offers != Offers::default() {
+            codec::encode(offers, bytes);
+        }
+    }
+}
+
 impl Record {
     /// Mints a record without offers.
     pub(crate) fn mint(
@@ -178,15 +201,14 @@ impl Record {
         phase: Phase,
         process_id: u64,
     ) -> Self {
-        Self::mint_with_offers(cluster, profile, &Offers::default(), None, incarnation, phase, process_id)
+        Self::mint_with(cluster, profile, &Appended::default(), incarnation, phase, process_id)
     }
 
     /// Mints a record. Only the subject may do so.
-    pub(crate) fn mint_with_offers(
+    pub(crate) fn mint_with(
         cluster: &Name,
         profile: &Profile,
-        offers: &Offers,
-        impairment: Option<Impairment>,
+        appended: &Appended,
         incarnation: Incarnation,
         phase: Phase,
         process_id: u64,
@@ -206,11 +228,7 @@ impl Record {
         let mut bytes = Vec::new();
         codec::encode(&body, &mut bytes);
         codec::encode(&Formats::OWN, &mut bytes);
-        if impairment.is_some() {
-            codec::encode(&(offers, impairment), &mut bytes);
-        } else if *offers != Offers::default() {
-            codec::encode(offers, &mut bytes);
-        }
+        appended.encode(&mut bytes);
         assert!(bytes.len() <= RECORD_BYTES_MAX, "a valid profile fits a record");
         Self::parse(cluster, bytes).expect("a minted record is well-formed because its profile was validated")
     }
@@ -227,6 +245,7 @@ impl Record {
         let impairment: Option<Impairment> = codec::decode_appended(&mut appended);
         // The ring follows the phase alone, as in earlier releases.
         let impairment = impairment.filter(|impairment| !impairment.is_ejected || body.phase != Phase::Ready);
+        let commitments = codec::decode_appended(&mut appended);
         let name = Name::new(&body.name).map_err(|_| Malformed::OutOfRange("name"))?;
         if body.incarnation.boot == 0 {
             return Err(Malformed::OutOfRange("boot"));
@@ -249,6 +268,7 @@ impl Record {
             formats,
             offers,
             impairment,
+            commitments,
             hash: hash(&bytes),
             bytes,
         })))
@@ -303,6 +323,11 @@ impl Record {
     /// Whether the subject has given up its keys, values and shards for an [impairment](Self::impairment).
     pub fn is_ejected(&self) -> bool {
         self.0.impairment.is_some_and(|impairment| impairment.is_ejected)
+    }
+
+    /// What other members have to respect about the subject.
+    pub fn commitments(&self) -> Commitments {
+        self.0.commitments
     }
 
     /// The subject's share of the services and the work that it offers, relative to other members.

@@ -353,6 +353,15 @@ impl Builder {
         self
     }
 
+    /// Lets this node take keys even if the keys of its cluster then stop being linearizable. Default: a new member that lacks
+    /// the [majority rule](Self::majority) or a store takes no keys in such a cluster, and is not ready.
+    ///
+    /// Use it to turn the rule off where a deploy replaces the nodes or their state directories, and remove it afterwards.
+    pub fn end_linearizability(mut self) -> Self {
+        self.host.ends_linearizability = true;
+        self
+    }
+
     /// How many members the cluster should have. Default: unknown.
     ///
     /// New nodes that reach only each other wait 30 s for their silent seeds, which may be a cluster. They begin at once

@@ -10,11 +10,11 @@ use super::boots::Boots;
 use super::purpose::Purpose;
 use super::{Delivery, Membership, Outgoing, Start, Timer};
 use crate::event::Event;
-use crate::record::InvalidProfile;
+use crate::record::{Appended, InvalidProfile};
 use crate::rumours::{Rumours, record_update};
 use crate::token_bucket::TokenBucket;
 use crate::wire::{Belief, Message, Update};
-use crate::{Impairment, Incarnation, Instant, Name, NodeId, Offers, Peer, Phase, Profile, Record, State};
+use crate::{Commitments, Impairment, Incarnation, Instant, Name, NodeId, Offers, Peer, Phase, Profile, Record, State};
 
 /// How many members get a goodbye on a stream. The others get a datagram, and the rumour in any case.
 const GOODBYE_STREAMS: usize = 16;
@@ -33,8 +33,7 @@ pub(super) struct LocalNode {
     pub(super) id: NodeId,
     pub(super) cluster: Name,
     pub(super) profile: Profile,
-    offers: Offers,
-    impairment: Option<Impairment>,
+    appended: Appended,
     pub(super) incarnation: Incarnation,
     pub(super) phase: Phase,
     pub(super) process_id: u64,
@@ -59,8 +58,7 @@ impl LocalNode {
             id: record.id(),
             cluster: start.cluster,
             profile: start.profile,
-            offers: Offers::default(),
-            impairment: None,
+            appended: Appended::default(),
             incarnation,
             phase: Phase::Joining,
             process_id: start.process_id,
@@ -75,8 +73,8 @@ impl LocalNode {
     }
 
     fn mint(&self) -> Record {
-        let Self { cluster, profile, offers, impairment, incarnation, phase, process_id, .. } = self;
-        Record::mint_with_offers(cluster, profile, offers, *impairment, *incarnation, *phase, *process_id)
+        let Self { cluster, profile, appended, incarnation, phase, process_id, .. } = self;
+        Record::mint_with(cluster, profile, appended, *incarnation, *phase, *process_id)
     }
 
     fn belief(&self) -> (State, Incarnation) {
@@ -87,14 +85,23 @@ impl LocalNode {
 impl Membership {
     /// Publishes the phase, which decides whether this node owns keys.
     pub fn set_phase(&mut self, now: Instant, phase: Phase) {
-        self.set_phase_and_impairment(now, phase, self.me.impairment);
+        self.set_phase_and_impairment(now, phase, self.me.appended.impairment);
     }
 
     /// Publishes both in one record. An ejection counts only in another phase than [`Phase::Ready`].
     pub fn set_phase_and_impairment(&mut self, now: Instant, phase: Phase, impairment: Option<Impairment>) {
-        if (self.me.phase != phase || self.me.impairment != impairment) && !self.me.stopped {
+        self.announce(now, phase, impairment, self.me.appended.commitments);
+    }
+
+    /// Like [`set_phase_and_impairment`](Self::set_phase_and_impairment), with the commitments in the same record.
+    pub fn announce(&mut self, now: Instant, phase: Phase, impairment: Option<Impairment>, commitments: Commitments) {
+        let appended = &mut self.me.appended;
+        let is_news =
+            self.me.phase != phase || appended.impairment != impairment || appended.commitments != commitments;
+        if is_news && !self.me.stopped {
             self.me.phase = phase;
-            self.me.impairment = impairment;
+            appended.impairment = impairment;
+            appended.commitments = commitments;
             self.restate(now);
             self.tell_neighbours(now);
         }
@@ -109,7 +116,7 @@ impl Membership {
         change(&mut profile);
         profile.validate()?;
         // A member that stays out of the ring has its weight in its offers.
-        if self.me.offers.services_only_weight.is_some() {
+        if self.me.appended.offers.services_only_weight.is_some() {
             let weight = core::mem::take(&mut profile.weight);
             self.update_offers(now, |offers| offers.services_only_weight = Some(weight));
         }
@@ -132,11 +139,11 @@ impl Membership {
     /// # Panics
     /// If the offers are not sorted, or break a limit.
     pub fn update_offers(&mut self, now: Instant, change: impl FnOnce(&mut Offers)) {
-        let mut offers = self.me.offers.clone();
+        let mut offers = self.me.appended.offers.clone();
         change(&mut offers);
         assert!(offers.is_valid(), "invalid offers: {offers:?}");
-        if offers != self.me.offers && !self.me.stopped {
-            self.me.offers = offers;
+        if offers != self.me.appended.offers && !self.me.stopped {
+            self.me.appended.offers = offers;
             self.restate(now);
             if self.is_joined() {
                 self.tell_neighbours(now);

@@ -13,12 +13,15 @@ use swimring_membership::{
     Rng, Start, State, Timers, Transmit,
 };
 
+use self::detectors::Announcement;
 use crate::ejection::{self, Ejection};
+use crate::eligibility::{Eligibility, Gate, Reason, Reasons, Rivals};
 use crate::hello::{Class, Hello, Refusal};
 use crate::majority::{self, Majority};
 use crate::peers::{Command, ConnId, DialId, Goodbye, Peers, PeersConfig, PeersEvent, Route, Target};
 use crate::reach::{Reach, ReachEvent, ReachMessage};
 
+mod detectors;
 mod ejecting;
 mod reaching;
 mod voting;
@@ -53,17 +56,14 @@ pub struct Control {
     next_unused_check: Option<Instant>,
     reach: Reach,
     ejection: Ejection,
-    /// Whether the application wants this node to own keys.
-    takes_keys: bool,
-    /// Whether the driver still builds the ring in which this node owns keys.
-    lacks_ring: bool,
-    /// The node is joining, and has not begun to dial all its neighbours yet.
-    waits_for_dials: bool,
-    /// Whether the node still lacks what it needs to serve keys, such as its saved values.
-    withholds_keys: bool,
     majority: Majority,
-    /// Whether the rule denies this node keys: it has no lease, or was dropped as silent.
-    lacks_majority: bool,
+    gate: Gate,
+    rivals: Rivals,
+    /// The reasons that the driver has found.
+    reported: Reasons,
+    eligibility: Eligibility,
+    /// `None`: the record has to follow the eligibility, even if that has not changed.
+    announced: Option<Announcement>,
     /// When the majority rule has something to do.
     majority_due: Option<Instant>,
     waiting: BTreeMap<Target, Vec<(Delivery, Vec<u8>)>>,
@@ -126,12 +126,12 @@ impl Control {
             next_unused_check: None,
             reach: Reach::new(now),
             ejection: Ejection::default(),
-            takes_keys: true,
-            lacks_ring: false,
-            waits_for_dials: false,
-            withholds_keys: false,
             majority: Majority::new(Instance { node: me.id, life: process_id }, rng.fork(3)),
-            lacks_majority: false,
+            gate: Gate::default(),
+            rivals: Rivals::default(),
+            reported: Reasons::default(),
+            eligibility: Eligibility::new(),
+            announced: Some(Announcement::first()),
             majority_due: None,
             waiting: BTreeMap::new(),
             ready: VecDeque::new(),
@@ -284,6 +284,7 @@ impl Control {
             self.next_unused_check,
             self.reach.poll_timeout(),
             self.ejection.poll_timeout(),
+            self.rivals.poll_timeout(),
             self.majority_due,
         ];
         timeouts.into_iter().flatten().min()
@@ -359,8 +360,8 @@ impl Control {
 
     /// Passes events between membership, connections and reachability until no new ones follow.
     fn process_events(&mut self, now: Instant) {
-        self.follow_majority(now);
-        self.follow_ejection(now);
+        self.send_for_majority(now);
+        self.send_for_ejection(now);
         while let Some(event) = self.membership.poll_event() {
             if let Event::Changed { id, before, state, .. } = event {
                 let was_present = before.is_some_and(|(state, _)| state.is_present());
@@ -372,6 +373,9 @@ impl Control {
             if matches!(event, Event::Joined) {
                 self.on_neighbours(now);
                 self.begin_reach(now);
+            }
+            if matches!(event, Event::NameTaken { .. } | Event::Superseded { .. }) {
+                self.reported.set(Reason::NameLost, true);
             }
             if matches!(event, Event::JoinRetrying { .. }) {
                 self.peers.try_seeds_anew();
@@ -388,11 +392,9 @@ impl Control {
             self.on_peers_event(now, &event);
             self.events.push_back(ControlEvent::Peers(event));
         }
-        let has_dialled_all = self.waits_for_dials && !self.peers.has_dials_queued();
-        if has_dialled_all {
-            self.update_phase(now);
-        }
-        if self.check_reach(now) || has_dialled_all {
+        let has_reach_changed = self.check_reach(now);
+        let has_new_record = self.update_eligibility(now);
+        if has_reach_changed || has_new_record {
             self.process_events(now);
         }
         self.majority_due = self.majority.poll_timeout(now, &self.membership);
@@ -409,6 +411,7 @@ impl Control {
             }
             return;
         }
+        self.gate.on_other_changed(member);
         if state.is_present() {
             self.plan_dial(now, peer);
         } else if was_present {
@@ -561,6 +564,19 @@ mod tests {
         }
         local.handle_timeout(NOW);
         std::iter::from_fn(|| local.poll_command()).filter(|command| matches!(command, Command::Dial { .. })).count()
+    }
+
+    #[test]
+    fn a_joiner_takes_no_keys_from_others_until_it_has_its_ring() {
+        let mut joiner = node(1, Phase::Joining);
+        let owner = node(2, Phase::Ready).membership;
+        joiner.command(NOW, |membership| membership.merge_record(NOW, owner.id(), owner.record().bytes())).unwrap();
+        joiner.set_lacks_ring(NOW, true);
+        joiner.withhold_keys(NOW, false);
+        assert_eq!(joiner.eligibility.reason(), Some(Reason::Preparing));
+        assert_eq!(joiner.membership.record().phase(), Phase::Joining);
+        joiner.set_lacks_ring(NOW, false);
+        assert_eq!(joiner.membership.record().phase(), Phase::Ready);
     }
 
     #[test]

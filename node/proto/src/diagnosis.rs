@@ -25,6 +25,7 @@ mod majority;
 mod members;
 mod memory;
 mod network;
+mod reasons;
 mod releases;
 mod restart;
 mod survey;
@@ -102,6 +103,7 @@ impl Survey {
         found.extend(self.expiring_certificates());
         found.extend(self.views());
         found.extend(self.loopback());
+        found.extend(self.faulty_members(&found));
         found.extend(self.joining());
         found.extend(self.missing());
         found.extend(self.full_stores());

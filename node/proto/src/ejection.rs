@@ -7,11 +7,12 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use swimring_membership::{Backoff, Fault, Impairment, Instant, NodeId};
+use swimring_membership::{Fault, Impairment, Instant, NodeId};
 
 pub(crate) use self::message::Message;
 pub(crate) use self::quota::Cluster;
 pub use self::witnesses::{HEARTBEAT_EVERY, Heartbeat, Witnesses};
+use crate::eligibility::next_probation;
 
 mod message;
 mod quota;
@@ -27,10 +28,6 @@ const OVERLOAD_FACTOR: u32 = 8;
 const ACCUSERS_MIN: usize = 2;
 /// An accusation outlasts one lost message.
 const ACCUSATION_LASTS: Duration = Duration::from_millis(2_500);
-/// How long an ejected node has to work before it returns. It doubles with each ejection.
-const PROBATION: Backoff = Backoff::new(Duration::from_secs(3), Duration::from_secs(300));
-/// After so long in service, earlier ejections no longer count.
-const FORGIVEN_AFTER: Duration = Duration::from_secs(600);
 
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Default)]
 enum Stage {
@@ -68,6 +65,7 @@ pub(crate) struct Ejection {
     accusations: BTreeMap<NodeId, Accusations>,
     /// The number of the last heartbeat. Only answers to its questions count, so none that a partition has held up.
     round: u32,
+    /// How long an ejected node has to work before it returns.
     probation: Duration,
     returned_at: Instant,
     outbox: VecDeque<(NodeId, Message)>,
@@ -173,8 +171,7 @@ impl Ejection {
     }
 
     fn eject(&mut self, now: Instant, fault: Fault) -> Stage {
-        let is_forgiven = now.since(self.returned_at) > FORGIVEN_AFTER;
-        self.probation = if is_forgiven { PROBATION.pause(0) } else { PROBATION.after(self.probation) };
+        self.probation = next_probation(self.probation, now.since(self.returned_at));
         Stage::Ejected { fault, failed_at: now }
     }
 

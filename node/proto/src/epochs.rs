@@ -2,7 +2,7 @@
 #![expect(clippy::exhaustive_structs, clippy::exhaustive_enums, reason = "only the packages of Swimring use them")]
 
 use serde::{Deserialize, Serialize};
-use swimring_membership::{Instance, NodeId, codec};
+use swimring_membership::{Instance, Member, NodeId, Profile, codec};
 use swimring_ring::RingMember;
 
 /// The number of a list. It begins with 1 in each era.
@@ -12,10 +12,17 @@ pub type Epoch = u64;
 const LISTS_BYTES_MAX: usize = 24 << 10;
 
 /// Most bytes of one list. That is about 250 owners with short names.
-pub(crate) const LIST_BYTES_MAX: usize = 16 << 10;
+const LIST_BYTES_MAX: usize = 16 << 10;
 
 /// Most bytes of an owner besides its name and its zone.
-pub(crate) const OWNER_BYTES: usize = 56;
+const OWNER_BYTES: usize = 56;
+
+/// Whether one list has room for those of these members that are present and have a weight.
+pub(crate) fn fit_into_list<'a>(members: impl Iterator<Item = &'a Member>) -> bool {
+    let profiles = members.filter(|member| member.state.is_present()).map(|member| member.record.profile());
+    let bytes = |owner: &Profile| OWNER_BYTES + owner.name.as_str().len() + owner.zone.as_ref().map_or(0, String::len);
+    profiles.filter(|profile| profile.weight > 0).map(bytes).sum::<usize>() <= LIST_BYTES_MAX
+}
 
 /// A process that owns arcs, and holds copies of others.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -23,6 +23,8 @@ pub mod detours;
 pub mod diagnosis;
 #[doc(hidden)]
 pub mod ejection;
+#[doc(hidden)]
+pub mod eligibility;
 mod envelope;
 #[doc(hidden)]
 pub mod epochs;
@@ -34,6 +36,8 @@ pub mod hello;
 #[doc(hidden)]
 pub mod inbound_call;
 pub mod jobs;
+#[doc(hidden)]
+pub mod leases;
 pub mod link;
 #[doc(hidden)]
 pub mod load;

@@ -19,6 +19,7 @@ use self::paxos::{Proposal, Request, Rider, Vote};
 use self::silence::Probation;
 use self::voters::{Edition, Voter, Voters};
 use crate::epochs::{Agreement, Lists, Owner, StoreStatus};
+use crate::leases::MAJORITY as LEASE;
 
 mod founding;
 #[cfg(test)]
@@ -32,8 +33,6 @@ mod silence;
 mod tests;
 mod voters;
 
-/// How long a lease lasts. No member is removed sooner after it was first suspected, so the small side stops before its keys move.
-pub const LEASE: Duration = Duration::from_secs(4);
 /// A node polls when its lease has this age, plus a random part of `RENEWAL_JITTER`. The first node to poll renews the leases of all.
 const RENEWED_AFTER: Duration = Duration::from_millis(1_500);
 const RENEWAL_JITTER: Duration = Duration::from_millis(900);
@@ -47,6 +46,11 @@ const FORGOTTEN_AFTER: Duration = Duration::from_secs(60);
 /// How long the status in an answer counts as current.
 const ANSWER_COUNTS_FOR: Duration = Duration::from_secs(2);
 
+const _: () = assert!(
+    RENEWED_AFTER.as_millis() + RENEWAL_JITTER.as_millis() + 4 * RETRY_AFTER.as_millis() < LEASE.as_millis(),
+    "a lease outlasts several lost polls"
+);
+
 /// What the rule has to know of the view.
 pub trait Electorate {
     /// The other present members whose release can vote.
@@ -58,6 +62,8 @@ pub trait Electorate {
     fn has_earlier_release(&self) -> bool;
     /// Whether all present members know epochs, and fit into one list.
     fn allows_epochs(&self) -> bool;
+    /// Like [`allows_epochs`](Self::allows_epochs), but only the owners have to fit.
+    fn can_keep_epochs(&self) -> bool;
 
     /// The members that own keys, sorted by node. Their directories are not known here.
     fn owners(&self) -> impl Iterator<Item = Owner>;
@@ -98,6 +104,9 @@ pub struct Remembered {
     /// What belongs to the voters that `vote` has accepted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     accepted: Option<Rider>,
+    /// Whether the node has never owned keys beside these voters.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_newcomer: bool,
 }
 
 /// A node's place among the voters.
@@ -147,6 +156,8 @@ pub struct Majority {
     /// Since when a voter has been absent.
     absent_since: Option<Instant>,
     leaving_since: Option<Instant>,
+    /// Whether this node wants no vote, because it may not take keys.
+    abstains: bool,
     pace: Pace,
     store: StoreStatus,
     probation: Probation,
@@ -167,7 +178,7 @@ impl Majority {
             me: me.node,
             process_id: me.life,
             expected: None,
-            state: Remembered { token: rng.next_u64(), ..Remembered::default() },
+            state: Remembered { token: rng.next_u64(), is_newcomer: true, ..Remembered::default() },
             stored: Remembered::default(),
             is_unstored: false,
             lease_until: Instant::ORIGIN,
@@ -179,6 +190,7 @@ impl Majority {
             proposal: None,
             absent_since: None,
             leaving_since: None,
+            abstains: false,
             pace: Pace::default(),
             store: StoreStatus::default(),
             probation: Probation::default(),
@@ -200,8 +212,22 @@ impl Majority {
     pub fn remember(&mut self, now: Instant, stored: Remembered) {
         self.polled_at = now;
         self.state = stored.clone();
+        self.state.is_newcomer |= stored.voters.is_none();
         self.stored = stored;
         self.renew_agreement();
+    }
+
+    pub(crate) fn is_newcomer(&self) -> bool {
+        self.state.is_newcomer
+    }
+
+    pub(crate) fn note_ownership(&mut self) {
+        let was_newcomer = std::mem::take(&mut self.state.is_newcomer);
+        self.is_unstored |= was_newcomer && self.state.voters.is_some();
+    }
+
+    pub(crate) fn set_abstains(&mut self, abstains: bool) {
+        self.abstains = abstains;
     }
 
     /// What has to be stored, if it has changed.
@@ -307,7 +333,7 @@ impl Majority {
         }
         let wants_other_voters = match self.leaving_since {
             Some(_) => !self.may_leave(now, view),
-            None if !view.has_weight(self.me) => false,
+            None if self.abstains || !view.has_weight(self.me) => false,
             None => self.state.voters.as_ref().is_some_and(|voters| voters.has_room_for(self.as_voter())),
         };
         let has_succeeded = self.lease_until >= self.polled_at + LEASE;
@@ -358,7 +384,8 @@ impl Majority {
 
     fn forget_unused_voters(&mut self, now: Instant) {
         if self.state.voters.is_some() && now >= self.polled_at + FORGOTTEN_AFTER {
-            self.state = Remembered { token: self.rng.next_u64(), ..Remembered::default() };
+            let is_newcomer = self.state.is_newcomer;
+            self.state = Remembered { token: self.rng.next_u64(), is_newcomer, ..Remembered::default() };
             self.is_unstored = true;
         }
     }
@@ -526,7 +553,7 @@ impl Majority {
         Status {
             token: self.state.token,
             edition: self.edition(),
-            is_leaving: self.leaving_since.is_some(),
+            is_leaving: self.leaving_since.is_some() || self.abstains,
             vote: None,
             addendum,
         }

@@ -23,6 +23,9 @@ pub struct MemberReport {
     pub asked: BTreeMap<String, Self>,
     /// The number of its release. For 0.1.2 and earlier, the node that asks fills it in.
     pub release: Option<String>,
+    /// The [code](crate::eligibility::Reason::code) of the reason why it is not ready. `None` also if it runs 0.1.4 or earlier.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
     /// Why it serves no calls. The node that asks takes this from the member's record.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub impairment: Option<Impairment>,

@@ -28,6 +28,7 @@ struct Published {
     roster_version: u64,
     is_confirmed: bool,
     is_ejected: bool,
+    delays_work: bool,
     fence: u64,
 }
 
@@ -85,6 +86,7 @@ impl Publishing {
             roster_version: membership.roster().version(),
             is_confirmed: membership.is_confirmed(),
             is_ejected: membership.record().is_ejected(),
+            delays_work: control.eligibility().delays_work(),
             fence: membership.fence(),
         };
         let mut retaken = std::mem::take(&mut self.retaken);
@@ -106,7 +108,7 @@ impl Publishing {
         let fence = control.command(now, |membership| membership.hold(takes_new_fence));
         self.published = Some(Published { fence, ..state });
         Some(Edition {
-            view: view.with_fence(fence).with_agreement(self.agreement.clone()),
+            view: view.with_fence(fence).with_agreement(self.agreement.clone()).delaying_work(state.delays_work),
             retaken,
             passing: transient.owners,
         })

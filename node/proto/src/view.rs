@@ -27,6 +27,7 @@ pub struct View {
     digest: u128,
     me: Instance,
     confirmed: bool,
+    delays_work: bool,
     /// Such a process knows only the members that it happened to meet, and sends them no calls.
     has_given_up_joining: bool,
     founding: Founding,
@@ -60,6 +61,7 @@ impl View {
             digest: membership.roster().digest(),
             me: membership.record().instance(),
             confirmed: membership.is_confirmed(),
+            delays_work: false,
             has_given_up_joining: membership.has_given_up_joining(),
             founding: membership.founding(),
             fence: membership.fence(),
@@ -142,6 +144,16 @@ impl View {
 
     pub(crate) fn with_agreement(self, agreement: Option<Arc<Agreement>>) -> Self {
         Self { agreement, ..self }
+    }
+
+    pub(crate) fn delaying_work(self, delays_work: bool) -> Self {
+        Self { delays_work, ..self }
+    }
+
+    /// Whether shards and tasks for keys may run by this view, as long as the node has its liveness lease.
+    #[doc(hidden)]
+    pub fn allows_work(&self) -> bool {
+        self.confirmed && !self.delays_work
     }
 
     /// `None` without the majority rule.

@@ -45,8 +45,6 @@ use self::local::{CallerThreads, LocalStart};
 use self::long_streams::LongStreams;
 pub use self::options::CallOptions;
 use self::preparing::prepare;
-pub use self::readiness::NotReady;
-pub(crate) use self::readiness::Readiness;
 use self::refusing::refused;
 use self::retry_budget::RetryBudget;
 pub(crate) use self::routing::Routing;
@@ -54,7 +52,7 @@ use self::tally::{TIMED_ONE_IN, Tally};
 use self::tasks::Tasks;
 use self::upkeep::run_upkeep;
 use crate::bodies::EndOnDrop;
-use crate::gossip::{Input, ToDial};
+use crate::gossip::{Input, PublishedReason, ToDial};
 use crate::majority::MajorityState;
 use crate::publisher::Published;
 use crate::service::{self, HandlerError, HandlerResult, Services, if_run};
@@ -181,7 +179,7 @@ pub struct Calls {
     pub long_streams: LongStreams,
     tasks: Tasks,
     routing: Routing,
-    readiness: Readiness,
+    reason: PublishedReason,
     control: ControlPlane,
 
     // The way to other processes.
@@ -208,7 +206,7 @@ pub(crate) struct CallsStart {
     pub(crate) clock: Clock,
     pub(crate) log: EventLog,
     pub(crate) routing: Routing,
-    pub(crate) readiness: Readiness,
+    pub(crate) reason: PublishedReason,
     pub(crate) majority: Option<Arc<MajorityState>>,
     pub(crate) control: mpsc::Sender<Input>,
     pub(crate) to_dial: ToDial,
@@ -233,7 +231,7 @@ impl Calls {
             tasks: Tasks::on_current_runtime(),
             threads: CallerThreads::new(start.routing.published()),
             routing: start.routing,
-            readiness: start.readiness,
+            reason: start.reason,
             control: ControlPlane::new(start.control),
             connections: start.connections,
             load: LoadMeter::new(start.clock.now()),

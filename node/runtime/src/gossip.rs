@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use quinn::Connection;
@@ -15,6 +15,7 @@ use swimring_membership::{Delivery, Event, Instant, NodeId, Peer};
 use swimring_proto::control::{Control, ControlEvent};
 use swimring_proto::detours::Followed;
 use swimring_proto::ejection::Heartbeat;
+use swimring_proto::eligibility::Reason;
 use swimring_proto::hello::{Class, Hello, HelloReply, Refusal};
 use swimring_proto::peers::{Command, ConnId, DialId, PeersEvent, Target};
 use swimring_proto::publishing::Publishing;
@@ -25,12 +26,14 @@ use tokio::task::AbortHandle;
 use tokio::time::MissedTickBehavior;
 
 use self::driver_runtime::DriverRuntime;
+pub(crate) use self::eligibility::PublishedReason;
 pub use self::name_lost::NameLost;
 pub(crate) use self::news::address_list;
 pub(crate) use self::requests::ControlRequest;
 use self::tasks::{accept, dial_task, receive, send_stream};
 use self::watchdog::Watchdog;
-use crate::liveness_lease::{LivenessLease, renew_after};
+use crate::keeper::KeeperSlot;
+use crate::liveness_lease::LivenessLease;
 use crate::lock::Lock;
 use crate::log_event;
 use crate::losses::Losses;
@@ -48,6 +51,7 @@ use crate::transport::tls::Tls;
 
 mod detours;
 mod driver_runtime;
+mod eligibility;
 mod name_lost;
 mod news;
 mod requests;
@@ -76,9 +80,6 @@ const WARN_AGAIN_EVERY: Duration = Duration::from_secs(600);
 /// How often the contacts are stored.
 const STORE_EVERY: Duration = Duration::from_secs(10);
 
-/// The liveness lease of a node that outlasts pauses. It covers a laptop that sleeps during a holiday.
-const BREAKPOINT_MAX: Duration = Duration::from_secs(30 * 86_400);
-
 /// What the driver has to handle.
 pub(crate) enum Input {
     Message(ConnId, Vec<u8>),
@@ -106,8 +107,7 @@ pub(crate) struct Gossip {
     pub(crate) losses: Arc<Losses>,
     /// Why this process has lost its name, once it has.
     pub(crate) name_lost: watch::Receiver<Option<NameLost>>,
-    /// Whether a dial has ever failed because of a certificate, or of the cluster's secret or constants.
-    pub(crate) has_met_other_cluster: Arc<AtomicBool>,
+    pub(crate) reason: PublishedReason,
     /// When a dial has last failed because of a CA.
     pub(crate) met_other_ca_at: Arc<Lock<Option<Instant>>>,
     /// When the application has cordoned the node, if it has.
@@ -157,7 +157,7 @@ pub(crate) fn start(start: GossipStart) -> io::Result<(Gossip, ToDial)> {
         lease: Arc::clone(&lease),
         losses: Arc::clone(&losses),
         name_lost,
-        has_met_other_cluster: Arc::default(),
+        reason: Arc::new(Lock::new(start.control.eligibility().reason())),
         met_other_ca_at: Arc::default(),
         cordoned_since: Lock::default(),
     };
@@ -181,13 +181,12 @@ pub(crate) fn start(start: GossipStart) -> io::Result<(Gossip, ToDial)> {
         renew_at: Instant::ORIGIN,
         losses,
         seeds: Vec::new(),
-        draining: false,
-        cordoned: false,
         publisher_ended: false,
         is_view_outdated: false,
         unpublished_events: Vec::new(),
         lose_name,
-        has_met_other_cluster: Arc::clone(&gossip.has_met_other_cluster),
+        reason: Arc::clone(&gossip.reason),
+        keeper: Arc::clone(&gossip.published.keeper),
         met_other_ca_at: Arc::clone(&gossip.met_other_ca_at),
         dial_for_calls,
         relay: start.relay,
@@ -230,10 +229,6 @@ struct Driver {
     renew_at: Instant,
     losses: Arc<Losses>,
     seeds: Vec<SocketAddr>,
-    /// The application wants to leave. This node takes no keys any more, even if it joins the cluster only now.
-    draining: bool,
-    /// The node is cordoned: it takes no keys for now.
-    cordoned: bool,
     /// The publisher thread has ended, so no view will be published any more.
     publisher_ended: bool,
     /// This process was paused, was ejected or has lost its majority, and the view that says so may not be published yet.
@@ -241,7 +236,8 @@ struct Driver {
     /// Events for the application, to be sent once the view contains them.
     unpublished_events: Vec<Event>,
     lose_name: watch::Sender<Option<NameLost>>,
-    has_met_other_cluster: Arc<AtomicBool>,
+    reason: PublishedReason,
+    keeper: KeeperSlot,
     /// When a dial has last failed because of a CA.
     met_other_ca_at: Arc<Lock<Option<Instant>>>,
     dial_for_calls: mpsc::Sender<(Peer, SocketAddr)>,
@@ -316,6 +312,9 @@ impl Driver {
         if let Some(majority) = &self.majority {
             metrics::observe_majority(majority.has_lease(self.clock.now()));
         }
+        if self.majority.is_some() && self.keeper.get().is_some() {
+            metrics::observe_linearizability(self.control.majority().follows_epochs());
+        }
         metrics::observe_impaired(membership.roster());
         metrics::observe_waiting(self.control.waiting().map(|(_, messages)| messages).sum());
         metrics::observe_connections(Class::Gossip, self.control.peers().len());
@@ -350,7 +349,9 @@ impl Driver {
             Input::Dialled(dial, established) => self.on_dialled(dial, *established),
             Input::DialFailed(dial, problem) => {
                 self.dials.remove(&dial);
-                self.has_met_other_cluster.fetch_or(problem.is_other_cluster(), Ordering::Relaxed);
+                if problem.is_other_cluster() {
+                    self.control.report(now, Reason::OtherCluster, true);
+                }
                 if problem.is_about_a_ca() {
                     *self.met_other_ca_at.lock() = Some(now);
                 }
@@ -436,8 +437,9 @@ impl Driver {
         let now = self.clock.now();
         self.follow_stored_votes(now);
         self.control.handle_timeout(now);
-        let majority_for = self.follow_majority(now);
+        self.follow_majority(now);
         self.follow_ejection();
+        self.publish_reason(now);
         // Published before anything is sent, so that this node's own calls already use what its peers are about to
         // learn.
         self.take_events();
@@ -455,21 +457,8 @@ impl Driver {
             }
         }
         self.follow_detours();
-        let membership = self.control.membership();
-        // Until the view after the pause is published, calls would use the old one.
-        self.is_view_outdated &= self.behind.load(Ordering::Acquire) > 0;
-        let is_confirmed = membership.is_confirmed() && !self.is_view_outdated && self.control.may_serve();
-        let pause_max = if self.outlasts_pauses() { BREAKPOINT_MAX } else { membership.stall_limit() };
-        let confirmed_for = is_confirmed.then(|| pause_max.min(majority_for));
-        self.lease.renew(now, confirmed_for);
-        self.renew_at = now + renew_after(confirmed_for);
+        self.renew_lease(now);
         self.publish();
-    }
-
-    /// Whether this is the only node of a development cluster. No member can take over while it is paused, and a new
-    /// node waits for it, so its tasks may continue afterwards.
-    fn outlasts_pauses(&self) -> bool {
-        self.expects_breakpoints && self.control.membership().roster().present_count() == 1
     }
 
     /// Handles pending events. Returns false if there were none.

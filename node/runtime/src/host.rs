@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use swimring_membership::{Event, Instant, InvalidProfile, Member, Name, NodeId, Phase, Profile};
+use swimring_membership::{Event, Instant, InvalidProfile, Member, Name, NodeId, Profile};
+use swimring_proto::eligibility::Reason;
 use swimring_proto::losses::Lost;
 use swimring_proto::view::View;
 use swimring_ring::KeyHash;
@@ -175,11 +176,7 @@ impl Host {
     }
 
     pub fn is_ready(&self) -> bool {
-        let view = self.view();
-        self.0.calls.is_confirmed_now(&view)
-            && view
-                .member(view.me().node)
-                .is_some_and(|own| own.record.phase() == Phase::Ready && own.state.is_present())
+        self.0.calls.is_serving()
     }
 
     pub fn lost_members(&self) -> Vec<LostMember> {
@@ -254,10 +251,9 @@ impl Host {
         self.0.gossip.published.keeper.get_or_init(|| keeper);
     }
 
-    /// With false, lets a node that saves take keys. With true, it gives them up because its disk fails.
-    pub async fn withhold_keys(&self, withholds: bool) {
-        self.0.calls.set_lacks_disk(withholds);
-        self.ask(ControlRequest::WithholdKeys(withholds)).await;
+    /// Sets a reason not to serve that the gossip thread cannot detect.
+    pub async fn set_reason(&self, reason: Reason, holds: bool) {
+        self.ask(ControlRequest::Report(reason, holds)).await;
     }
 
     /// Begins a cluster without waiting any longer for a seed.

@@ -4,10 +4,10 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use swimring_membership::{Instant, NodeId, State};
+use swimring_membership::{Instant, NodeId};
 use swimring_proto::epochs::StoreStatus;
-use swimring_proto::majority::{LEASE, Standing};
-use swimring_proto::view::View;
+use swimring_proto::leases;
+use swimring_proto::majority::Standing;
 
 use crate::lock::Lock;
 
@@ -24,8 +24,6 @@ pub struct MajorityState {
     lost_at: AtomicU64,
     /// How often that has happened.
     lapses: AtomicU64,
-    /// The members that may still run their shards under an earlier majority, and until when.
-    rivals: Lock<(Vec<NodeId>, Instant)>,
     standing: Lock<Standing>,
     may_leave: AtomicBool,
     /// The voters that were no members when the node first had a majority.
@@ -84,7 +82,7 @@ impl MajorityState {
 
     /// When a majority was last known to be reachable.
     pub fn confirmed_at(&self) -> Instant {
-        Instant::from_nanos(self.lease_until.load(Ordering::Acquire)) - LEASE
+        Instant::from_nanos(self.lease_until.load(Ordering::Acquire)) - leases::MAJORITY
     }
 
     /// How often the node has lost its majority.
@@ -98,17 +96,6 @@ impl MajorityState {
 
     pub fn absent_at_first(&self) -> &[NodeId] {
         self.absent_at_first.get().map_or(&[], Vec::as_slice)
-    }
-
-    pub(super) fn note_rivals(&self, now: Instant, rivals: Vec<NodeId>) {
-        *self.rivals.lock() = (rivals, now + LEASE);
-    }
-
-    /// A rival that is alive again is asked for its shards like any member.
-    pub(crate) fn is_contested(&self, now: Instant, view: &View) -> bool {
-        let (rivals, until) = &mut *self.rivals.lock();
-        rivals.retain(|rival| now < *until && view.member(*rival).is_none_or(|member| member.state != State::Alive));
-        !rivals.is_empty()
     }
 
     pub fn set_store_status(&self, status: StoreStatus) {

@@ -199,6 +199,10 @@ impl Work {
         join_all(owners.iter().map(|owner| owner.finish_if_last())).await;
     }
 
+    pub(crate) fn has_key_tasks(&self) -> bool {
+        self.live.lock().iter().any(|owner| !owner.is_empty())
+    }
+
     pub(crate) fn count_unsaved_tasks(&self) -> usize {
         self.live_reports().iter().map(|live| live.running + live.stopping + live.overdue).sum()
     }

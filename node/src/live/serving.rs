@@ -65,6 +65,7 @@ impl Builder {
         let owner = KeyOwner::new(live.name, &service, live.limits);
         self = self.serve_mailboxes(&service, Mailboxes::OfKeys(Arc::clone(&owner)));
         self.host.services.insert(owner.handover_name().into(), owner.handover_service());
+        self.host.has_key_tasks = true;
         self.keys.push(Box::new(move |node| {
             let host = node.host.clone();
             let runner = move |inbox| {

@@ -10,7 +10,7 @@ use futures_util::FutureExt;
 use hyper::body::Body as _;
 use hyper::header::EXPECT;
 use swimring_membership::Backoff;
-use swimring_runtime::calls::NotReady;
+use swimring_proto::eligibility::Reason;
 use swimring_runtime::calls::long_streams::exchanges::{Exchange, NotOpened};
 use swimring_runtime::calls::long_streams::messages::{Encoded, MessageWriter, NoMessage};
 use tokio::sync::OwnedSemaphorePermit;
@@ -141,8 +141,8 @@ impl Wrapped {
             return Ok(());
         }
         let reason = host.calls().why_not_ready().filter(|reason| match reason {
-            NotReady::NameLost => true,
-            NotReady::SeedsUnresolved | NotReady::SeedsSilent | NotReady::OtherCluster => host.uptime() >= PATIENCE,
+            Reason::NameLost => true,
+            Reason::SeedsUnresolved | Reason::SeedsSilent | Reason::OtherCluster => host.uptime() >= PATIENCE,
             _ => false,
         });
         reason.map_or(Ok(()), |reason| Err(Problem::NotReady(reason.text())))

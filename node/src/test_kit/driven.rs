@@ -146,6 +146,11 @@ pub async fn survey_with_summary(node: &Swimring, expected: usize) -> (Situation
     (survey.into(), summary)
 }
 
+/// Why `swimring check` would fail.
+pub async fn restart_blockers(node: &Swimring, expected: usize) -> Vec<String> {
+    node.host.survey(expected).await.restart_blockers()
+}
+
 /// The problems that `swimring status` lists.
 pub async fn problems(node: &Swimring) -> Vec<Problem> {
     node.host.survey(1).await.problems()

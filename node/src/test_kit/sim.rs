@@ -7,7 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use swimring_membership::{Member, NodeId, Phase, Rng, State};
+use swimring_membership::{NodeId, Phase, Rng, State};
+use swimring_proto::eligibility::Reason;
 use swimring_values::replica::Progress;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
@@ -437,7 +438,8 @@ impl Sim {
 
     /// Waits until all nodes that run and reach each other are ready and agree on the members, and all values are at their
     /// owners and have their copies. During a partition, each part settles for itself. Paused nodes are left out, and so
-    /// are parts that have stopped for lack of a [majority](Builder::majority).
+    /// are parts that have stopped for lack of a [majority](Builder::majority). A node that [may not take keys](Builder::end_linearizability)
+    /// need not be ready.
     ///
     /// # Panics
     /// If that takes more than ten minutes of virtual time.
@@ -511,17 +513,22 @@ impl Sim {
         let has_stopped =
             |part: &[usize]| parts.len() > 1 && !part.iter().any(|number| self.node(*number).has_majority());
         parts.iter().filter(|part| !has_stopped(part)).find_map(|part| {
-            let ids: BTreeSet<NodeId> = part.iter().map(|number| self.id(*number)).collect();
+            let nodes: Vec<Swimring> = part.iter().map(|number| self.node(*number)).collect();
             part.iter().find_map(|number| {
-                let problem = unsettled(&self.node(*number), &ids)?;
+                let problem = unsettled(&self.node(*number), &nodes)?;
                 Some(format!("n{number} {problem}"))
             })
         })
     }
 }
 
+/// Whether a node stays without keys, because it cannot follow the epochs of its cluster.
+pub(super) fn is_refused(node: &Swimring) -> bool {
+    node.host.calls().why_not_ready().is_some_and(Reason::protects_epochs)
+}
+
 /// Why a node is not settled yet, if it reaches the members `part`.
-pub(super) fn unsettled(node: &Swimring, part: &BTreeSet<NodeId>) -> Option<String> {
+pub(super) fn unsettled(node: &Swimring, part: &[Swimring]) -> Option<String> {
     let view = node.view();
     let alive: BTreeSet<NodeId> = view
         .members()
@@ -529,16 +536,17 @@ pub(super) fn unsettled(node: &Swimring, part: &BTreeSet<NodeId>) -> Option<Stri
         .map(|member| member.record.instance().node)
         .collect();
     let is_cordoned = || view.member(view.me().node).is_some_and(|own| own.record.phase() == Phase::Draining);
-    if alive != *part || view.members().any(|member| member.state == State::Suspect) {
+    if alive != part.iter().map(Swimring::id).collect() || view.members().any(|member| member.state == State::Suspect) {
         return Some(format!("sees {} members alive, and {} can reach each other", alive.len(), part.len()));
     }
-    let is_joining =
-        |member: &Member| part.contains(&member.record.instance().node) && member.record.phase() == Phase::Joining;
-    if view.members().any(is_joining) {
-        return Some("sees a member that is joining".into());
+    let is_joining = |other: &Swimring| {
+        view.member(other.id()).is_some_and(|member| member.record.phase() == Phase::Joining) && !is_refused(other)
+    };
+    if !node.is_ready() && !is_cordoned() && !is_refused(node) {
+        return Some(format!("is not ready: {}", node.why_not_ready().unwrap_or_default()));
     }
-    if !node.is_ready() && !is_cordoned() {
-        return Some("is not ready".into());
+    if part.iter().any(is_joining) {
+        return Some("sees a member that is joining".into());
     }
     let progress = node.values.store().map(|store| store.progress()).unwrap_or_default();
     // `settled` waits for the copies separately.

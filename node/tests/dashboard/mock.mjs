@@ -85,7 +85,7 @@ export class Cluster {
     names.forEach((name, i) => {
       const ago = 90_000 + (names.length - i) * 40;
       add(ago, name, 'joined', name, `this node is in its cluster (members ${i + 1})`);
-      add(ago - 4, name, 'ready', name, 'this node may take keys: other members can dial it, or there are no others');
+      add(ago - 4, name, 'ready', name, 'other members can dial this node, or there are no others');
     });
     add(4_000, second, 'draining', second, 'this node is cordoned: it gives up its keys');
     add(3_999, second, 'ready', second, 'this node takes keys again');

@@ -25,7 +25,7 @@ async fn start(sim: &Sim, count: usize, app: impl Fn(Builder) -> Builder + Send 
     nodes
 }
 
-async fn problems(node: &Swimring) -> Vec<String> {
+pub(super) async fn problems(node: &Swimring) -> Vec<String> {
     driven::problems(node).await.into_iter().map(|problem| problem.kind).collect()
 }
 
@@ -33,7 +33,7 @@ pub(super) async fn reports_loss(node: &Swimring) -> bool {
     problems(node).await.iter().any(|kind| kind == "values_lost")
 }
 
-async fn is_linearizable(node: &Swimring) -> bool {
+pub(super) async fn is_linearizable(node: &Swimring) -> bool {
     driven::survey_with_summary(node, 3).await.1.contains("keys are linearizable")
 }
 
@@ -98,7 +98,7 @@ fn after_a_stop_within_a_moment_the_cluster_goes_on_without_the_node_that_was_la
 fn a_write_waits_for_the_disk_also_while_epochs_are_off() {
     crate::seeds([0]).run(async |sim| {
         sim.start(3, syncing).await;
-        sim.start(1, |builder| builder.store(Store::default())).await;
+        sim.start(1, |builder| builder.store(Store::default()).end_linearizability()).await;
         for number in 0..3 {
             sim.fail_disk(number, Some(DiskFault::ReadOnly));
         }

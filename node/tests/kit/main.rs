@@ -28,6 +28,7 @@ mod old_copies;
 mod pair;
 mod panics;
 mod random_faults;
+mod reasons;
 mod repetition;
 mod roles;
 mod router;

@@ -5,8 +5,8 @@ use std::net::Ipv6Addr;
 use swimring_membership::codec::{self, Blob};
 use swimring_membership::wire::{Header, Message, Update};
 use swimring_membership::{
-    Config, Fault, Formats, Impairment, Incarnation, Instant, Membership, Name, NodeId, OfferId, Offers, Peer, Phase,
-    Preset, Profile, Record, Settings, Start, WorkOffer,
+    Commitments, Config, Fault, Formats, Impairment, Incarnation, Instant, Membership, Name, NodeId, OfferId, Offers,
+    Peer, Phase, Preset, Profile, Record, Settings, Start, WorkOffer,
 };
 
 use super::{bytes, hex, text};
@@ -145,6 +145,17 @@ fn an_impairment_follows_the_offers() {
     member.set_phase_and_impairment(now, Phase::Joining, Some(Impairment::new(Fault::BlockedPort, true)));
     assert!(member.record().is_ejected());
     assert!(member.record().bytes().ends_with(&[0, 0, 0, 1, 1, 1]));
+}
+
+#[test]
+fn commitments_follow_the_impairment() {
+    let now = Instant::from_millis(1_000);
+    let mut member = member("a", now);
+    let mut commitments = Commitments::default();
+    commitments.stops_tasks = true;
+    member.announce(now, Phase::Joining, None, commitments);
+    assert_eq!(member.record().commitments(), commitments);
+    assert!(hex(member.record().bytes()).ends_with("fbff07000000000100"));
 }
 
 /// Asks `member` for the record of `id`, as `asker`, and returns the records in its answer.

@@ -1,4 +1,4 @@
-//! Connects [`Ejection`](crate::ejection::Ejection) to this node's record and to the gossip connections.
+//! Connects [`Ejection`](crate::ejection::Ejection) to the data plane and to the gossip connections.
 
 use swimring_membership::Instant;
 
@@ -19,18 +19,9 @@ impl Control {
         self.ejection.note_progress();
     }
 
-    /// False while the node is ejected, or about to be.
-    #[doc(hidden)]
-    pub fn may_serve(&self) -> bool {
-        self.ejection.may_serve()
-    }
-
-    pub(super) fn follow_ejection(&mut self, now: Instant) {
+    pub(super) fn send_for_ejection(&mut self, now: Instant) {
         while let Some((node, message)) = self.ejection.poll_transmit() {
             self.send_repeated(now, node, message.encode());
-        }
-        if self.ejection.impairment() != self.membership.record().impairment() {
-            self.update_phase(now);
         }
     }
 }

@@ -1,5 +1,4 @@
-//! What follows from whether members can dial each other: when this node owns keys, and which members it dials on
-//! request.
+//! Finds out whether other members can dial this node, and dials them on request.
 
 use swimring_membership::{Delivery, Instant, Peer, Phase};
 
@@ -9,47 +8,8 @@ use crate::peers::{Route, Target};
 use crate::reach::{ClusterState, ReachEvent, ReachMessage};
 
 impl Control {
-    /// Sets whether the application wants this node to own keys. The node owns keys once it has joined its cluster and
-    /// another member has dialled it successfully.
-    pub fn take_keys(&mut self, now: Instant, takes_keys: bool) {
-        self.takes_keys = takes_keys;
-        self.update_phase(now);
-        self.process_events(now);
-    }
-
-    /// Sets whether the driver still builds the ring in which this node owns keys, or connects to its members. Meanwhile the node takes
-    /// no keys from other members, because their calls would wait.
-    pub fn set_lacks_ring(&mut self, now: Instant, lacks_ring: bool) {
-        self.lacks_ring = lacks_ring;
-        self.take_keys(now, self.takes_keys);
-    }
-
-    /// Sets whether the node still lacks what it needs to serve keys. It stays a joining member meanwhile.
-    pub fn withhold_keys(&mut self, now: Instant, withholds_keys: bool) {
-        self.withholds_keys = withholds_keys;
-        self.take_keys(now, self.takes_keys);
-    }
-
-    fn others_own_keys(&self) -> bool {
+    pub(super) fn others_own_keys(&self) -> bool {
         self.membership.roster().iter().any(|(id, member)| id != self.me && member.owns())
-    }
-
-    pub(super) fn update_phase(&mut self, now: Instant) {
-        let is_joining = self.membership.record().phase() == Phase::Joining;
-        // In a mass start, the rings and claims that follow would take the CPU from the handshakes.
-        self.waits_for_dials = is_joining && self.peers.has_dials_queued();
-        let is_unprepared = is_joining && (self.lacks_ring || self.waits_for_dials) && self.others_own_keys();
-        let impairment = self.ejection.impairment();
-        let is_ejected = impairment.is_some_and(|impairment| impairment.is_ejected);
-        let is_held_back = is_unprepared || self.withholds_keys || self.lacks_majority || is_ejected;
-        let phase = if !self.takes_keys {
-            Phase::Draining
-        } else if self.membership.is_joined() && self.reach.may_own() && !is_held_back {
-            Phase::Ready
-        } else {
-            Phase::Joining
-        };
-        self.membership.set_phase_and_impairment(now, phase, impairment);
     }
 
     pub(super) fn begin_reach(&mut self, now: Instant) {
@@ -75,7 +35,7 @@ impl Control {
         if count > 0 {
             self.ask_to_be_dialled(now, count);
         }
-        self.on_reach_events(now, events)
+        self.on_reach_events(events)
     }
 
     fn ask_to_be_dialled(&mut self, now: Instant, count: usize) {
@@ -93,12 +53,9 @@ impl Control {
     }
 
     /// Passes on what became known about this node. Returns whether there was anything.
-    fn on_reach_events(&mut self, now: Instant, events: Vec<ReachEvent>) -> bool {
+    fn on_reach_events(&mut self, events: Vec<ReachEvent>) -> bool {
         let any = !events.is_empty();
         self.events.extend(events.into_iter().map(ControlEvent::Reach));
-        if any {
-            self.update_phase(now);
-        }
         any
     }
 
@@ -123,7 +80,7 @@ impl Control {
             ReachMessage::Answer { round, ports } => {
                 let mut events = Vec::new();
                 self.reach.handle_answer(now, from.id, round, ports, &mut events);
-                self.on_reach_events(now, events);
+                self.on_reach_events(events);
             }
             ReachMessage::DialMe => {
                 self.reach.complain(now);

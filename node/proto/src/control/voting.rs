@@ -1,9 +1,9 @@
-//! Connects the majority rule to membership and to the gossip connections. A node without a majority takes no keys.
+//! Connects the majority rule to membership and to the gossip connections.
 
 use swimring_membership::{Formats, Instant, Member, Membership, NodeId, Peer, Phase, Profile, State};
 
 use super::Control;
-use crate::epochs::{LIST_BYTES_MAX, OWNER_BYTES, Owner};
+use crate::epochs::{Owner, fit_into_list};
 use crate::majority::{Electorate, Majority, Message};
 
 fn can_vote(member: &Member) -> bool {
@@ -28,12 +28,13 @@ impl Electorate for Membership {
     }
 
     fn allows_epochs(&self) -> bool {
+        self.can_keep_epochs() && fit_into_list(self.roster().iter().map(|(_, member)| member))
+    }
+
+    fn can_keep_epochs(&self) -> bool {
         let present = || self.roster().iter().map(|(_, member)| member).filter(|member| member.state.is_present());
-        let weighted = present().map(|member| member.record.profile()).filter(|profile| profile.weight > 0);
-        let bytes = weighted
-            .map(|profile| OWNER_BYTES + profile.name.as_str().len() + profile.zone.as_ref().map_or(0, String::len));
         present().all(|member| member.record.formats().contains(Formats::EPOCHS))
-            && bytes.sum::<usize>() <= LIST_BYTES_MAX
+            && fit_into_list(present().filter(|member| member.owns()))
     }
 
     fn owners(&self) -> impl Iterator<Item = Owner> {
@@ -132,18 +133,6 @@ impl Control {
         self.majority.may_leave(now, &self.membership)
     }
 
-    /// The voters that may be cut off. If the cut has just moved, they still have a lease from the majority before.
-    /// If this node `was_cut_off` itself, a voter that has left may have returned meanwhile.
-    #[doc(hidden)]
-    pub fn voters_in_doubt(&self, was_cut_off: bool) -> Vec<NodeId> {
-        let is_in_doubt = |member: &Member| match member.state {
-            State::Alive => false,
-            State::Suspect | State::Down => true,
-            State::Left => was_cut_off,
-        };
-        self.majority.voters().filter(|voter| self.membership.member(*voter).is_none_or(is_in_doubt)).collect()
-    }
-
     pub(super) fn on_majority_message(&mut self, now: Instant, from: Peer, message: Message) {
         // A suspect gets no new lease, so its last one is over before it is removed.
         if self.membership.member(from.id).is_some_and(|member| member.state == State::Alive) {
@@ -151,15 +140,9 @@ impl Control {
         }
     }
 
-    /// Sends the messages of the rule, and takes or gives up keys as the lease comes and goes.
-    pub(super) fn follow_majority(&mut self, now: Instant) {
+    pub(super) fn send_for_majority(&mut self, now: Instant) {
         while let Some((node, message)) = self.majority.poll_transmit() {
             self.send_repeated(now, node, message.encode());
-        }
-        let lacks_majority =
-            self.majority.lease_until().is_some_and(|until| until <= now) || self.majority.is_on_probation();
-        if std::mem::replace(&mut self.lacks_majority, lacks_majority) != lacks_majority {
-            self.update_phase(now);
         }
     }
 }

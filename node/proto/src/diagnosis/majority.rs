@@ -2,6 +2,7 @@
 
 use super::survey::Survey;
 use super::{Problem, Severity, names, problem};
+use crate::eligibility::Reason;
 use crate::majority::EXPECTED_FOR_SEEDS;
 use crate::member_report::{EpochsReport, MajorityReport};
 
@@ -136,6 +137,7 @@ impl Survey {
     pub(super) fn members_without_rule(&self) -> Option<Problem> {
         self.obeying().next()?;
         let without = self.members.iter().filter(|member| member.answered && member.report.majority.is_none());
+        let without = without.filter(|member| member.reason() != Some(Reason::LacksRule));
         let without: Vec<&String> = without.map(|member| &member.name).collect();
         if without.is_empty() {
             return None;

@@ -3,9 +3,8 @@
 use swimring_membership::Phase;
 
 use super::{Difference, NO_MEMBERS, Problem, Severity, Survey, SurveyedMember, ViewGroup, duration, names, problem};
+use crate::eligibility::Reason;
 
-/// A member that has not joined after this many seconds needs help.
-const JOINS_WITHIN_S: u64 = 30;
 /// Most differences between two views that a sentence lists.
 const DIFFERENCES_MAX: usize = 2;
 
@@ -27,7 +26,7 @@ impl Survey {
 
     /// Whether the asking node has met no other since it started.
     pub(super) fn is_alone_without_cluster(&self) -> bool {
-        self.dead.is_empty() && matches!(&*self.members, [only] if only.phase == Phase::Joining)
+        self.dead.is_empty() && matches!(&*self.members, [only] if only.is_starting())
     }
 
     pub(super) fn joining(&self) -> Vec<Problem> {
@@ -41,33 +40,19 @@ impl Survey {
             return Vec::new();
         }
         if let [only] = &*self.members
-            && only.phase == Phase::Joining
+            && only.is_starting()
+            && only.reason() != Some(Reason::Loading)
         {
             return vec![waits_for_its_cluster(only)];
         }
         if !self.awaited_nodes().is_empty() {
             return Vec::new();
         }
-        if self.members.iter().all(|member| member.phase == Phase::Joining) {
+        if self.members.iter().all(SurveyedMember::is_starting) {
             let text = "no member takes keys yet: all of them are still joining".into();
             return vec![problem(Severity::Error, "joining", NO_MEMBERS, text, "this should take a few seconds")];
         }
-        let mut found = Vec::new();
-        for member in self.members.iter().filter(|member| member.report.impairment.is_none()) {
-            if member.phase == Phase::Joining && member.report.majority.is_some_and(|majority| majority.is_on_probation)
-            {
-                let text =
-                    format!("{} has given up its keys, because its store has not answered another member", member.name);
-                let advice = "check its links to each member, its load and its disk. It returns by itself after 3 s, and \
-                              waits twice as long each further time, up to 5 minutes";
-                found.push(problem(Severity::Error, "silent_store", [&member.name], text, advice));
-            } else if member.phase == Phase::Joining && uptime_s(member) > JOINS_WITHIN_S {
-                let text = format!("{} takes no keys yet: no other member reaches both of its ports", member.name);
-                let advice = "open both UDP ports in its firewall, and check --advertise";
-                found.push(problem(Severity::Error, "joining", [&member.name], text, advice));
-            }
-        }
-        found
+        self.slow_starts()
     }
 
     pub(super) fn draining(&self) -> Vec<Problem> {
@@ -88,13 +73,9 @@ impl Survey {
     }
 }
 
-fn uptime_s(member: &SurveyedMember) -> u64 {
-    member.report.basics.as_ref().map_or(0, |report| report.uptime_s)
-}
-
 fn waits_for_its_cluster(member: &SurveyedMember) -> Problem {
     let name = &member.name;
-    let mut text = format!("{name} waits for its cluster: no seed has let it in for {}", duration(uptime_s(member)));
+    let mut text = format!("{name} waits for its cluster: no seed has let it in for {}", duration(member.uptime_s()));
     if let Some(report) = &member.report.basics
         && let Some(failed) = report.findings.iter().find(|finding| finding.kind == "join_failed")
         && let Some((_, why)) = failed.text.split_once(" (why ")

@@ -7,13 +7,14 @@ use super::{Problem, Severity, Survey, SurveyedMember};
 impl Survey {
     /// Why the next member should not be restarted now. Empty: it may be.
     pub fn restart_blockers(&self) -> Vec<String> {
+        let problems = Vec::from_iter(self.problems().into_iter().filter(blocks_restart));
         let mut reasons = Vec::new();
         if self.members.len() < self.expected {
             reasons.push(format!("{} of {} expected members are here", self.members.len(), self.expected));
         }
         for member in &self.members {
             let name = &member.name;
-            if let Some(reason) = self.why_unsettled(member) {
+            if let Some(reason) = self.why_unsettled(member, &problems) {
                 reasons.push(format!("{name} {reason}"));
             }
             if let Some(report) = &member.report.basics
@@ -23,7 +24,7 @@ impl Survey {
                 reasons.push(format!("{name} still moves or copies values ({} steps left)", data.pending()));
             }
         }
-        reasons.extend(self.problems().into_iter().filter(blocks_restart).map(|problem| problem.text));
+        reasons.extend(problems.into_iter().map(|problem| problem.text));
         reasons.extend(self.absent_holders());
         reasons.extend(self.long_runs());
         if self.members.len() < 2 {
@@ -33,15 +34,16 @@ impl Survey {
     }
 
     /// The rest of a sentence that begins with the member's name.
-    fn why_unsettled(&self, member: &SurveyedMember) -> Option<&'static str> {
+    fn why_unsettled(&self, member: &SurveyedMember, problems: &[Problem]) -> Option<&'static str> {
         if self.is_late(member) {
             return Some("answers too late to say whether values move");
         }
         if member.state == State::Suspect {
             return Some("may be dead");
         }
+        let is_explained = problems.iter().any(|problem| problem.members.contains(&member.name));
         match member.phase {
-            Phase::Joining if member.answered && member.report.impairment.is_none() => Some("is still joining"),
+            Phase::Joining if member.answered && !is_explained => Some("is still joining"),
             Phase::Draining if member.answered => Some("is cordoned or leaving"),
             _ => None,
         }

@@ -44,6 +44,7 @@ pub(super) enum Kind {
 pub(super) struct Status {
     pub(super) token: u64,
     pub(super) edition: Option<Edition>,
+    /// It wants no vote: it leaves, or may not take keys.
     pub(super) is_leaving: bool,
     /// On the list after `edition`.
     pub(super) vote: Option<Vote>,

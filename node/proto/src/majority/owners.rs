@@ -27,6 +27,15 @@ impl Majority {
         self.store = store;
     }
 
+    pub(crate) fn has_store(&self) -> bool {
+        self.store.readiness != Readiness::Unable
+    }
+
+    /// Whether this node obeys the rule, and knows that epochs are on.
+    pub fn follows_epochs(&self) -> bool {
+        self.expected.is_some() && self.state.lists.is_some()
+    }
+
     /// `None` without the rule.
     pub fn agreement(&self) -> Option<&Arc<Agreement>> {
         self.agreement.as_ref()
@@ -119,7 +128,7 @@ impl Majority {
             let owns_keys = || view.owners().any(|owner| owner.process == Instance { node: *node, life: process_id });
             has_lost_lists || store.readiness == Readiness::Unable && owns_keys()
         };
-        !view.allows_epochs() || self.heard.iter().any(is_unable)
+        !view.can_keep_epochs() || self.heard.iter().any(is_unable)
     }
 
     /// Turns epochs on if all values are where the ring wants them, and the common number of copies fits.

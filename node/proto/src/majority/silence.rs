@@ -4,16 +4,11 @@
 
 use std::time::Duration;
 
-use swimring_membership::{Backoff, Instant, NodeId};
+use swimring_membership::{Instant, NodeId};
 
 use super::{Electorate, Majority};
+use crate::eligibility::next_probation;
 use crate::epochs::{EpochId, Owner};
-
-/// How long a dropped owner stays without keys. It doubles each time.
-const PROBATION: Backoff = Backoff::new(Duration::from_secs(3), Duration::from_secs(300));
-
-/// After so long, earlier drops no longer count.
-const FORGIVEN_AFTER: Duration = Duration::from_secs(600);
 
 #[derive(Debug, Default)]
 pub(super) struct Probation {
@@ -33,8 +28,8 @@ impl Majority {
         };
         let length = match self.probation.last {
             Some((epoch, ..)) if epoch == lists.present_id() => return,
-            Some((_, at, length)) if now < at + FORGIVEN_AFTER => PROBATION.after(length),
-            _ => PROBATION.pause(0),
+            Some((_, at, length)) => next_probation(length, now.since(at)),
+            None => next_probation(Duration::ZERO, Duration::ZERO),
         };
         self.probation = Probation { until: Some(now + length), last: Some((lists.present_id(), now, length)) };
     }

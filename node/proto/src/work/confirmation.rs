@@ -7,7 +7,7 @@ use std::time::Duration;
 use swimring_membership::{Instant, NodeId, Phase, State};
 
 use super::worker::{MAJORITY_CHECK_EVERY, SPREADS_WITHIN};
-use crate::majority::LEASE;
+use crate::leases::RIVALS_END_WITHIN;
 use crate::view::View;
 
 #[derive(Debug, Default)]
@@ -52,10 +52,10 @@ impl Confirmation {
 /// For how long after the loss of this peer a majority proves nothing. `None` if it has withdrawn its offer.
 fn doubt_after(view: &View, peer: NodeId) -> Option<Duration> {
     let peer = view.member(peer)?;
-    let has_restarted = peer.is_in_service() && peer.record.phase() == Phase::Joining;
-    if has_restarted {
+    let may_have_restarted = peer.is_in_service() && peer.record.phase() == Phase::Joining;
+    if may_have_restarted {
         // It has forgotten whether it has renewed the lease of a member that counts as dead here.
-        return Some(LEASE);
+        return Some(RIVALS_END_WITHIN);
     }
     (peer.state == State::Down).then_some(SPREADS_WITHIN)
 }

@@ -162,7 +162,7 @@ impl<L> KeyTasks<L> {
         }
         self.confirmation.follow_peers(now, view, &earlier.peers, &self.plan.peers);
         let interruption = self.tenure.follow(now, liveness, self.plan.has_more_peers_than(&earlier));
-        if self.plan.digest != earlier.digest || interruption.is_some() {
+        if self.plan.digest != earlier.digest || self.plan.peers != earlier.peers || interruption.is_some() {
             self.review_all(now, interruption);
         }
         true

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use swimring_membership::{NodeId, Peer};
 use swimring_proto::ejection::Heartbeat;
+use swimring_proto::eligibility::Reason;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 
@@ -40,7 +41,7 @@ impl ControlPlane {
 
     /// Reports that this node may take keys without letting their calls wait.
     pub(super) async fn report_prepared(&self) {
-        _ = self.inbox.send(Input::ControlRequest(ControlRequest::Prepared)).await;
+        _ = self.inbox.send(Input::ControlRequest(ControlRequest::Report(Reason::Preparing, false))).await;
     }
 
     pub(super) fn confirm_majority(&self) {

@@ -98,7 +98,6 @@ impl Driver {
                         "began a new cluster without these silent seeds, which may have one already"
                     );
                 }
-                self.update_phase();
             }
             other => tracing::debug!(event = ?other),
         }
@@ -126,12 +125,7 @@ impl Driver {
                 }
             }
             ReachEvent::Reached => {
-                log_event!(
-                    self.log,
-                    INFO,
-                    event = "ready",
-                    "this node may take keys: other members can dial it, or there are no others"
-                )
+                log_event!(self.log, INFO, event = "ready", "other members can dial this node, or there are no others")
             }
             ReachEvent::Lost => {
                 metrics::finding("unreachable");

@@ -4,7 +4,8 @@ use std::net::SocketAddr;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use quinn::Connection;
-use swimring_membership::{Instant, InvalidProfile, NodeId, Peer, Profile, WorkOffer};
+use swimring_membership::{Incarnation, Instant, InvalidProfile, NodeId, Peer, Profile, WorkOffer};
+use swimring_proto::eligibility::Reason;
 use tokio::sync::oneshot;
 
 use super::Driver;
@@ -31,10 +32,10 @@ pub(crate) enum ControlRequest {
     ResetMajority(oneshot::Sender<bool>),
     /// Find out soon whether this node still reaches a majority.
     ConfirmMajority,
-    /// The joining node has its ring, and has dialled the members that it will call.
-    Prepared,
-    /// Take no keys while this is true.
-    WithholdKeys(bool),
+    /// Whether a reason not to serve holds.
+    Report(Reason, bool),
+    /// No task for a key was left under the record with this incarnation.
+    TasksEnded(Incarnation),
     /// Return whether the node has joined its cluster, or begun one.
     IsJoined(oneshot::Sender<bool>),
     /// Return the peers that cannot be connected to for gossip.
@@ -76,7 +77,7 @@ impl Driver {
                 }
                 self.publish_waiters.push(done);
             }
-            ControlRequest::Prepared => self.control.set_lacks_ring(now, false),
+            ControlRequest::Report(reason, holds) => self.control.report(now, reason, holds),
             ControlRequest::Publish(done) => self.publish_waiters.push(done),
             ControlRequest::Unreached(reply) => _ = reply.send(self.control.unreached(now).into_iter().collect()),
             ControlRequest::Seeds(seeds) => {
@@ -85,20 +86,18 @@ impl Driver {
             }
             ControlRequest::SeedsAreListed => self.control.note_listed_seeds(now),
             ControlRequest::Drain(done) => {
-                self.draining = true;
                 self.control.command_majority(now, |majority| majority.begin_to_leave(now));
-                self.update_phase();
+                self.control.report(now, Reason::Leaving, true);
                 self.publish_waiters.push(done);
             }
             ControlRequest::Cordon(cordoned, done) => {
-                self.cordoned = cordoned;
-                self.update_phase();
+                self.control.take_keys(now, !cordoned);
                 self.publish_waiters.push(done);
             }
             ControlRequest::BeginAlone => self.begin_alone(now),
             ControlRequest::ResetMajority(reply) => _ = reply.send(self.reset_majority(now)),
             ControlRequest::ConfirmMajority => self.control.command_majority(now, |majority| majority.renew_soon(now)),
-            ControlRequest::WithholdKeys(withholds) => self.control.withhold_keys(now, withholds),
+            ControlRequest::TasksEnded(incarnation) => self.control.handle_tasks_ended(now, incarnation),
             ControlRequest::IsJoined(reply) => _ = reply.send(self.control.membership().is_joined()),
             ControlRequest::Connections(done) => {
                 let _ = done.send(self.conns.values().map(|conn| conn.connection.clone()).collect());
@@ -161,10 +160,5 @@ impl Driver {
             }
         }
         is_reset
-    }
-
-    /// Updates whether this node takes keys.
-    pub(super) fn update_phase(&mut self) {
-        self.control.take_keys(self.clock.now(), !self.draining && !self.cordoned);
     }
 }

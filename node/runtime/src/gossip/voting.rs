@@ -1,7 +1,5 @@
 //! Stores the votes of the majority rule, and tells the rest of the node whether it has a majority.
 
-use std::time::Duration;
-
 use swimring_membership::Instant;
 use swimring_proto::majority::Majority;
 
@@ -20,14 +18,13 @@ impl Driver {
         }
     }
 
-    /// Returns for how much longer this node may serve the keys that its published view gives it.
-    pub(super) fn follow_majority(&mut self, now: Instant) -> Duration {
+    pub(super) fn follow_majority(&mut self, now: Instant) {
         if let Some(unstored) = self.control.command_majority(now, Majority::poll_unstored) {
             self.state.store_votes(unstored);
         }
         let majority = self.control.majority();
         let Some((state, lease_until)) = self.majority.as_ref().zip(majority.lease_until()) else {
-            return Duration::MAX;
+            return;
         };
         let standing = majority.standing();
         let voters = standing.voters;
@@ -43,7 +40,6 @@ impl Driver {
             Some(Change::Gained) => {
                 log_event!(self.log, INFO, event = "majority", voters, "this node has a majority");
                 state.note_absent(majority.absent_voters(self.control.membership()));
-                state.note_rivals(now, self.control.voters_in_doubt(state.lapses() > 0));
             }
             Some(Change::Lost) => {
                 log_event!(
@@ -57,7 +53,5 @@ impl Driver {
             }
             None => {}
         }
-        // Without keys, the node still answers what is addressed to members, such as the questions of `swimring status`.
-        if now < lease_until { lease_until.since(now) } else { Duration::MAX }
     }
 }

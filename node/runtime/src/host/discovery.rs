@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use swimring_membership::Phase;
+use swimring_proto::eligibility::Reason;
 use swimring_proto::view::View;
 
 use super::Host;
@@ -51,7 +52,7 @@ pub(super) async fn discover(node: Host, mut seeds: Seeds, remembered: Vec<Socke
             let mut found = seeds_to_ask(seeds.local(), node.gossip_address(), seeds.addresses());
             let has_other_node = found.iter().any(|seed| *seed != node.gossip_address());
             let is_lookup_stuck = !is_over || seeds.failure().is_some();
-            node.calls().set_seeds_unresolved(is_lookup_stuck && !has_other_node);
+            node.set_reason(Reason::SeedsUnresolved, is_lookup_stuck && !has_other_node).await;
             if found.is_empty() && is_over {
                 found.clone_from(&remembered);
             }

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use swimring_membership::{Instant, OfferId, Offers, SERVICES_MAX, WorkOffer};
-use swimring_proto::view::listed_id;
+use swimring_proto::view::{View, listed_id};
 use swimring_proto::work::Liveness;
 use tokio::sync::oneshot;
 
@@ -12,6 +13,8 @@ use super::{Host, HostSettings};
 use crate::gossip::ControlRequest;
 use crate::log_event;
 use crate::work::Work;
+
+const TASKS_CHECK_EVERY: Duration = Duration::from_millis(100);
 
 impl Host {
     pub fn work(&self) -> &Work {
@@ -26,13 +29,27 @@ impl Host {
         _ = published.await;
     }
 
+    /// Whenever this node has lost its keys, tells the gossip thread once their tasks have ended. Others then stop asking.
+    pub(super) async fn report_ended_tasks(self) {
+        let stopping = |view: &View| {
+            let own = &view.member(view.me().node)?.record;
+            own.commitments().stops_tasks.then(|| own.incarnation())
+        };
+        while let Some(view) = self.wait_for(|view| stopping(view).is_some()).await {
+            if let Some(incarnation) = stopping(&view)
+                && !self.work().has_key_tasks()
+            {
+                self.ask(ControlRequest::TasksEnded(incarnation)).await;
+            }
+            tokio::time::sleep(TASKS_CHECK_EVERY).await;
+        }
+    }
+
     /// Whether tasks may run here. Read the view after this.
     pub(crate) fn liveness(&self, now: Instant) -> Liveness {
         let calls = self.calls();
         let term = calls.lease_term_at(now);
-        let view = calls.peek_view();
-        let is_contested = calls.majority.as_ref().is_some_and(|majority| majority.is_contested(now, &view));
-        Liveness { term: term.filter(|_| view.is_confirmed() && !is_contested), removals: self.removals() }
+        Liveness { term: term.filter(|_| calls.peek_view().allows_work()), removals: self.removals() }
     }
 
     /// How often this node has learnt that other members had removed it.

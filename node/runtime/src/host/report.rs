@@ -141,6 +141,7 @@ impl Host {
         let replies = self.ask_members(survey::ask_first(&view, question, self.0.probe_period)).await;
         let mut own = MemberReport {
             release: Some(RELEASE.into()),
+            reason: self.calls().why_not_ready().map(|reason| reason.code().into()),
             majority: self.majority_report(),
             memory: report.data.as_ref().and_then(|data| self.memory(data)),
             work: self.work().reports().await,

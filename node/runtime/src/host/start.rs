@@ -11,7 +11,7 @@ use swimring_forwarder::{Admission, Limits};
 use swimring_membership::{Config, Name, NodeId, Preset, Profile, Rng, Settings, Start};
 use swimring_proto::control::Control;
 use swimring_proto::hello::Class;
-use swimring_proto::majority::LEASE;
+use swimring_proto::leases;
 use swimring_proto::peers::{Peers, PeersConfig};
 use swimring_proto::work::fence_at;
 use swimring_ring::{ARCS_LOG2_MAX, ARCS_LOG2_MIN, Hashing, KeyHasher, Placement};
@@ -24,7 +24,7 @@ use super::renewal::{Renewal, keep_identity};
 use super::seeds::{Discover, Seeds};
 use super::{Host, Parts, StartError, report};
 use crate::calls::long_streams::{LongStreams, StreamService};
-use crate::calls::{Calls, CallsStart, Connections, Readiness, Routing};
+use crate::calls::{Calls, CallsStart, Connections, Routing};
 use crate::development::{self, ANY_PORT, Addresses, Registry};
 use crate::gossip::{self, GossipStart};
 use crate::log_event;
@@ -72,6 +72,8 @@ pub struct HostSettings {
     pub log: EventLog,
     /// With the majority rule: the expected number of members.
     pub majority: Option<usize>,
+    pub ends_linearizability: bool,
+    pub has_key_tasks: bool,
     pub expected: usize,
     pub fence_above: u64,
 }
@@ -127,6 +129,8 @@ impl HostSettings {
             log: EventLog::writing_to(journal.clone()),
             journal,
             majority: None,
+            ends_linearizability: false,
+            has_key_tasks: false,
             expected: 1,
             fence_above: 0,
         }
@@ -139,7 +143,7 @@ impl HostSettings {
         let arrival = self.arrive().await?;
         let identity = self.load_identity()?;
         if self.majority.is_some() {
-            self.membership.suspicion_floor = self.membership.suspicion_floor.max(LEASE);
+            self.membership.suspicion_floor = self.membership.suspicion_floor.max(leases::SUSPICION_MIN);
         }
         let config = Config::new(self.membership.clone())?;
         if !(ARCS_LOG2_MIN..=ARCS_LOG2_MAX).contains(&self.placement.arcs_log2) {
@@ -280,7 +284,7 @@ impl Prepared {
         self.hasher
     }
 
-    /// Makes the node take no keys until [`Host::withhold_keys`] allows it.
+    /// Makes the node take no keys until it has loaded its values, and says so with [`Host::set_reason`].
     pub fn withhold_keys(&mut self, has_saved_values: bool) {
         self.has_saved_values = has_saved_values;
         self.withholds_keys = true;
@@ -307,6 +311,7 @@ impl Prepared {
         self.add_service(work::jobs::SERVICE, work.jobs.service(Clock::new(Arc::clone(self.system()))));
         let local = self.gossip_socket.local_addr();
         let remembered = self.state.members();
+        let has_key_tasks = self.settings.has_key_tasks;
         let entry = self.entry.take();
         let registry = entry.as_ref().map(|entry| entry.registry.clone());
         let (parts, seeds) = self.assemble(work.clone(), registry)?;
@@ -316,6 +321,9 @@ impl Prepared {
         let started = before_joining(host.clone());
         work.jobs.start(&host);
         host.calls().spawn(work::Driver::new(host.clone(), work).run(work_inputs));
+        if has_key_tasks {
+            host.calls().spawn(host.clone().report_ended_tasks());
+        }
         tokio::spawn(follow_departures(host.clone()));
         tokio::spawn(keep_identity(host.clone()));
         if local.ip().is_unspecified() {
@@ -370,6 +378,12 @@ impl Prepared {
             control.obey_majority(clock.now(), expected);
             Arc::new(MajorityState::expecting(expected))
         });
+        if settings.ends_linearizability {
+            control.allow_ending_epochs();
+        }
+        if settings.has_key_tasks {
+            control.expect_tasks();
+        }
         control.withhold_keys(clock.now(), withholds_keys);
         // Saved values and voters say more exactly than seeds which members a node has to wait for.
         if !has_saved_values && (majority.is_none() || control.majority().count_voters() == 0) {
@@ -399,7 +413,7 @@ impl Prepared {
             clock,
             log: settings.log,
             routing: Routing::new(hasher, &gossip),
-            readiness: Readiness::new(&gossip),
+            reason: Arc::clone(&gossip.reason),
             majority,
             control: gossip.inbox.clone(),
             to_dial,

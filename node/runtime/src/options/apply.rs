@@ -78,6 +78,7 @@ impl NodeOptions {
             seeds: self.seed.concat(),
             zone: self.zone.clone(),
             weight: self.weight,
+            ends_linearizability: self.end_linearizability,
             expected: self.expect,
             fence_above: self.fence_above.unwrap_or_default(),
             tags: self.tags(),

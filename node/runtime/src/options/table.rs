@@ -96,6 +96,9 @@ table! {
     /// Serve only while this node reaches a majority of the members. Each key is then linearizable or refused. Set it
     /// at all nodes. A new cluster begins once more than half of --expect are there
     majority: bool = one(switch) { form: Switch, default: "false", scope: AllNodes }
+    /// Let a new node take keys even if the cluster then stops being linearizable, because the node lacks --majority
+    /// or a store. Use it to turn the rule off where a deploy replaces the nodes, and remove it afterwards
+    end_linearizability: bool = one(switch) { form: Switch, default: "false", scope: AllNodes }
     /// Make all fences higher than this number, such as the highest one in a database. A new cluster needs it only if an
     /// earlier one had a clock in the future
     fence_above: Option<u64> = optional(whole(0..=swimring_membership::FENCE_MAX)) { value: "FENCE", scope: AllNodes }

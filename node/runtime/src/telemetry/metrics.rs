@@ -357,6 +357,10 @@ pub(crate) fn observe_admission(
     }
 }
 
+pub(crate) fn observe_linearizability(holds: bool) {
+    gauge!(LINEARIZABLE).set(u8::from(holds));
+}
+
 pub(crate) fn observe_majority(has_majority: bool) {
     gauge!(HAS_MAJORITY).set(u8::from(has_majority));
 }

@@ -138,7 +138,7 @@ impl KeyOwner {
         self.is_empty() && is_needed != Some(true)
     }
 
-    fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.with(|_, state| state.tasks.is_empty()).unwrap_or(true)
     }
 

@@ -117,6 +117,8 @@ impl Row<'_> {
             "-"
         } else if self.member.report.impairment.is_some_and(|impairment| impairment.is_ejected) {
             "ejected"
+        } else if line.phase == "joining" {
+            self.member.report.reason.as_ref().unwrap_or(&line.phase)
         } else {
             &line.phase
         };

@@ -122,6 +122,8 @@ pub struct NodeState {
     pub is_ready: bool,
     pub is_cordoned: bool,
     pub is_ejected: bool,
+    /// Whether it is meant to have neither keys nor a vote: it has no weight, or could not follow epochs.
+    pub is_bystander: bool,
     /// The members that it considers neither dead nor ejected, itself included.
     pub present: Nodes,
     /// An index of [`History::rings`].
@@ -189,6 +191,8 @@ pub enum Task {
         due_s: u64,
     },
     Timer,
+    /// The task of this key.
+    Key(String),
     /// The effect that this operation has asked for.
     Effect(usize),
 }

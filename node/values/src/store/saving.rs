@@ -6,6 +6,7 @@ use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
 use swimring_membership::{Backoff, Instant};
+use swimring_proto::eligibility::Reason;
 use swimring_proto::report::SavingReport;
 use swimring_runtime::host::Host;
 use swimring_runtime::lock::Lock;
@@ -107,8 +108,8 @@ pub(super) struct Writer {
     store: Store,
     saving: Arc<Saving>,
     node: Host,
-    /// Whether the node takes no keys. If it syncs, that lasts until a write has succeeded.
-    withholds_keys: bool,
+    /// Why the node takes no keys. If it syncs, that lasts until a write has succeeded.
+    withheld_for: Option<Reason>,
     clock: Clock,
     /// See [`Checkpoint::hash_sample`].
     hash_sample: u64,
@@ -133,7 +134,7 @@ impl Writer {
             saving,
             clock: node.calls().clock(),
             node,
-            withholds_keys: true,
+            withheld_for: Some(Reason::Loading),
             hash_sample,
             files,
             size,
@@ -146,7 +147,7 @@ impl Writer {
 
     /// Writes until the node ends.
     pub(super) async fn run(mut self) {
-        self.withhold_keys(true).await;
+        self.withhold_keys(Some(Reason::Loading)).await;
         loop {
             let is_last = self.saving.closing.is_cancelled();
             self.verify_files(is_last).await;
@@ -154,7 +155,11 @@ impl Writer {
             let written = self.write_next(is_last).await;
             let has_unsaved = self.store.with(Replica::has_unsaved) == Some(true);
             let has_failed = written.is_err();
-            self.withhold_keys(has_failed || has_unsaved).await;
+            let reason = match self.withheld_for {
+                Some(Reason::Loading) if !has_failed => Reason::Loading,
+                _ => Reason::DiskFails,
+            };
+            self.withhold_keys((has_failed || has_unsaved).then_some(reason)).await;
             let pause = match written {
                 Err(problem) => self.note_failure(&problem, is_last).await,
                 Ok(is_rewriting) if is_rewriting && (has_unsaved || !is_last) => continue,
@@ -177,10 +182,18 @@ impl Writer {
     }
 
     /// A node that syncs could confirm nothing without its disk. Any other serves from memory.
-    async fn withhold_keys(&mut self, lacks_disk: bool) {
-        let withholds = lacks_disk && self.store.syncs();
-        if std::mem::replace(&mut self.withholds_keys, withholds) != withholds {
-            self.node.withhold_keys(withholds).await;
+    async fn withhold_keys(&mut self, reason: Option<Reason>) {
+        let reason = reason.filter(|_| self.store.syncs());
+        let before = std::mem::replace(&mut self.withheld_for, reason);
+        if reason == before {
+            return;
+        }
+        // In this order, so that the node takes no keys in between.
+        if let Some(reason) = reason {
+            self.node.set_reason(reason, true).await;
+        }
+        if let Some(before) = before {
+            self.node.set_reason(before, false).await;
         }
     }
 
@@ -196,7 +209,7 @@ impl Writer {
         let done = match tokio::time::timeout(HANGS_AFTER, &mut writing).await {
             Ok(done) => done,
             Err(_) => {
-                self.withhold_keys(true).await;
+                self.withhold_keys(Some(Reason::DiskFails)).await;
                 writing.await
             }
         };

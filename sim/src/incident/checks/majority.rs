@@ -44,6 +44,7 @@ impl Voters {
             let running = snapshot.nodes.iter().filter(|node| node.is_ready);
             let is_known = |node: &usize| running.clone().all(|other| other.present.contains(node));
             voters.certain.retain(|node| is_serving(&snapshot.nodes[*node]) && is_known(node));
+            voters.certain.retain(|node| !snapshot.nodes[*node].is_bystander);
             voters.possible.extend(snapshot.nodes_with(|node| !matches!(node.process, Process::Spare | Process::Left)));
         }
         voters
@@ -77,14 +78,15 @@ pub(super) fn check(run: &Circumstances<'_>, findings: &mut Findings) {
 
 /// The check of recovery believes what the nodes say of their votes.
 fn check_votes(run: &Circumstances<'_>, findings: &mut Findings) {
-    let ready_if_settled = |now: &Snapshot| now.nodes_with(|node| now.is_settled && node.is_ready);
+    let ready_if_settled =
+        |now: &Snapshot| now.nodes_with(|node| now.is_settled && node.is_ready && !node.is_bystander);
     for (period, ready) in run.history.periods(ready_if_settled) {
         let due = period.start + VOTERS_FOLLOW_WITHIN;
         if ready.is_empty() || period.end <= due {
             continue;
         }
         let now = &run.history.during(&(due..period.end))[0];
-        let running = now.nodes_with(|node| node.process.exists()).len();
+        let running = now.nodes_with(|node| node.process.exists() && !node.is_bystander).len();
         for node in ready {
             let NodeState { has_vote, voters, .. } = now.nodes[node];
             findings.check(Property::VotersFollow, due, has_vote && voters <= running.max(VOTERS_KEPT), || {

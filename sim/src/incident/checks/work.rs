@@ -1,4 +1,4 @@
-//! Shards, jobs, effects and messages run, and run once.
+//! Shards, tasks for keys, jobs, effects and messages run, and run once.
 
 use super::circumstances::Circumstances;
 use super::loss_rules::has_resumed_without;
@@ -12,7 +12,7 @@ pub(super) fn check(run: &Circumstances<'_>, findings: &mut Findings) {
     let by_task = runs_by_task(run.history);
     for (task, runs) in &by_task {
         match task {
-            Task::Shard { .. } => check_shard(run, runs, findings),
+            Task::Shard { .. } | Task::Key(_) => check_exclusive(run, runs, findings),
             Task::Job { .. } | Task::Effect(_) => check_single(run, runs, findings),
             Task::Timer => {}
         }
@@ -38,13 +38,14 @@ fn describe(run: &Circumstances<'_>, first: &Run, again: &Run) -> String {
         Task::Shard { work, number } => format!("shard {number} of {work}"),
         Task::Job { name, .. } => format!("a run of the job {name}"),
         Task::Effect(write) => format!("the effect of #{write}"),
+        Task::Key(key) => format!("the task of {key}"),
         Task::Timer => "a timer".into(),
     };
     let [here, there] = [again.node, first.node].map(|node| run.history.name(node));
     format!("{task} begins at {here}, and {there} runs it from {:.3?} to {:.3?}", first.time.start, first.time.end)
 }
 
-fn check_shard(run: &Circumstances<'_>, runs: &[&Run], findings: &mut Findings) {
+fn check_exclusive(run: &Circumstances<'_>, runs: &[&Run], findings: &mut Findings) {
     for (index, next) in runs.iter().enumerate() {
         let began = next.time.start..next.time.start;
         // The task of a stalled node takes no step.

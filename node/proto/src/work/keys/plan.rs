@@ -25,12 +25,21 @@ struct Listing<'a> {
     zone: Option<&'a str>,
 }
 
+fn offers(member: &Member, service: OfferId) -> bool {
+    member.is_in_service() && member.record.offers().lists(service)
+}
+
+fn may_have_tasks(member: &Member, service: OfferId) -> bool {
+    let record = &member.record;
+    offers(member, service) && (record.phase() != Phase::Joining || record.commitments().stops_tasks)
+}
+
 impl<'a> Listing<'a> {
     fn of(member: &'a Member, service: OfferId) -> Option<Self> {
         let record = &member.record;
-        let may_have_tasks =
-            member.is_in_service() && record.phase() != Phase::Joining && record.offers().lists(service);
-        may_have_tasks.then(|| Self {
+        // As in 0.1.4. A member that stops its tasks is asked without being listed.
+        let is_listed = offers(member, service) && record.phase() != Phase::Joining;
+        is_listed.then(|| Self {
             id: record.id(),
             process_id: record.process_id(),
             weight: if member.serves() { record.service_weight() } else { 0 },
@@ -43,12 +52,12 @@ impl Plan {
     pub(super) fn of(view: &View, service: OfferId) -> Self {
         let listings = Vec::from_iter(view.members().filter_map(|member| Listing::of(member, service)));
         let me = view.me().node;
-        let mut others = listings.iter().filter(|listing| listing.id != me);
+        let with_tasks = view.members().filter(|member| may_have_tasks(member, service));
         Self {
             digest: digest(&listings),
-            peers: others.clone().map(|listing| listing.id).collect(),
+            peers: with_tasks.map(|member| member.record.id()).filter(|id| *id != me).collect(),
             lists_me: listings.iter().any(|listing| listing.id == me),
-            has_other_owner: others.any(|listing| listing.weight > 0),
+            has_other_owner: listings.iter().any(|listing| listing.id != me && listing.weight > 0),
         }
     }
 

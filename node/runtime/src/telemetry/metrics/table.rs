@@ -124,6 +124,8 @@ table! {
     DROPPED_TOMBSTONES: Counter = "swimring_dropped_tombstones_total";
     /// With the majority rule: 1 while this node reaches a majority, and 0 while it has stopped serving.
     HAS_MAJORITY: Gauge = "swimring_has_majority";
+    /// With the majority rule and a store: 1 while each key is linearizable or refused, and 0 while that promise does not hold.
+    LINEARIZABLE: Gauge = "swimring_linearizable";
     /// Whether this node takes keys: 0 or 1.
     READY: Gauge = "swimring_ready";
     /// Members that this node knows.

@@ -13,7 +13,7 @@ use super::actions::COMMAND_TIMEOUT;
 use super::{POLL_EVERY, Stage};
 use crate::test_kit::incident::history::{Key, Links, NodeState, Process, Snapshot, Status};
 use crate::test_kit::incident::script::Script;
-use crate::test_kit::sim::unsettled;
+use crate::test_kit::sim::{is_refused, unsettled};
 use crate::{Store, Swimring, View};
 
 impl Stage {
@@ -74,6 +74,8 @@ impl Stage {
             is_ready: node.is_ready(),
             is_cordoned: view.member(node.id()).is_some_and(|own| own.record.phase() == Phase::Draining),
             is_ejected: view.member(node.id()).is_some_and(|own| own.record.is_ejected()),
+            is_bystander: is_refused(&node)
+                || view.member(node.id()).is_some_and(|own| own.record.profile().weight == 0),
             present: self.present_in(&view).into_values().collect(),
             ring: Some(self.record_ring(&node, view.ring())),
             ring_of_epoch: ring_of_epoch(&view).map(|ring| self.record_ring(&node, &ring)),
@@ -169,12 +171,11 @@ fn ring_of_epoch(view: &View) -> Option<Arc<Ring>> {
 fn is_settled(states: &[NodeState], running: &[Swimring]) -> bool {
     let mut existing = states.iter().filter(|state| state.process.exists()).peekable();
     let Some(ring) = existing.peek().map(|first| first.ring) else { return false };
-    let ids: BTreeSet<NodeId> = running.iter().map(Swimring::id).collect();
     let is_well = |state: &NodeState| {
         state.process == Process::Running
             && state.links == Links::default()
             && state.ring == ring
             && !state.awaits_nodes
     };
-    existing.all(is_well) && running.iter().all(|node| unsettled(node, &ids).is_none())
+    existing.all(is_well) && running.iter().all(|node| unsettled(node, running).is_none())
 }

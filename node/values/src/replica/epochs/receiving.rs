@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use swimring_membership::codec::{self, Malformed};
 use swimring_membership::{Instance, Instant};
+use swimring_proto::leases::BOUND_FOR;
 
 use super::Epochs;
 use super::claims::Offer;
 use super::message::{Message, Receipt, Segment};
-use super::reporting::BOUND_FOR;
 use super::stream::Inbound;
 use crate::replica::stored::Stored;
 use crate::replica::stored::arcs::{ArcId, Arcs, GROUPS};

@@ -1,20 +1,16 @@
 //! What a store tells the owners when an epoch begins, and how it hands over the arcs that they fetch.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use swimring_membership::{Instant, NodeId};
 use swimring_proto::epochs::List;
+use swimring_proto::leases::BOUND_FOR;
 
 use super::Epochs;
 use super::message::{Message, Report, item_of};
 use crate::replica::stored::Stored;
 use crate::replica::stored::arcs::{ArcId, Arcs, GROUPS};
 use crate::replica::stored::positions::Bundle;
-
-/// For how long a holder stays bound to an owner after a confirmation. The tenth beyond the owner's lease is for clocks
-/// that run at different speeds.
-pub(super) const BOUND_FOR: Duration = Duration::from_millis(1_100);
 
 impl<W> Epochs<W> {
     pub(super) fn report(&mut self, now: Instant, stored: &mut Stored<W>) {

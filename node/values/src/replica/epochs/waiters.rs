@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use swimring_membership::{Instance, Instant};
+use swimring_proto::leases::READ as LEASE;
 use swimring_ring::KeyHash;
 
 use super::Epochs;
@@ -17,9 +18,6 @@ use crate::replica::stored::arcs::{ArcId, Arcs};
 use crate::replica::stored::durability::Step;
 use crate::replica::stored::entries::COPIES_MAX;
 use crate::replica::stored::positions::{Holders, Position};
-
-/// For how long after it has sent a segment that all holders have answered an owner may read without asking them.
-const LEASE: Duration = Duration::from_secs(1);
 
 /// No caller waits longer for a confirmation.
 const WAITS_FOR: Duration = Duration::from_secs(30);

@@ -1,0 +1,40 @@
+//! The voters that may still run their work when this node gains a majority. If a partition has just moved, they have a
+//! lease from the majority before.
+
+use swimring_membership::{Instant, Membership, NodeId, State};
+
+use crate::leases::RIVALS_END_WITHIN;
+use crate::majority::Majority;
+
+#[derive(Debug, Default)]
+pub(crate) struct Rivals {
+    has_majority: bool,
+    /// Whether this node has ever lost its majority. A voter that has left may have returned meanwhile.
+    was_cut_off: bool,
+    nodes: Vec<NodeId>,
+    until: Instant,
+}
+
+impl Rivals {
+    pub(crate) fn follow(&mut self, now: Instant, majority: &Majority, membership: &Membership) {
+        let state_of = |node: &NodeId| membership.member(*node).map(|member| member.state);
+        let has_majority = majority.lease_until().is_some_and(|until| now < until);
+        let had_majority = std::mem::replace(&mut self.has_majority, has_majority);
+        self.was_cut_off |= had_majority && !has_majority;
+        if has_majority && !had_majority {
+            let may_run = |voter: &NodeId| self.was_cut_off || state_of(voter) != Some(State::Left);
+            self.nodes = majority.voters().filter(may_run).collect();
+            self.until = now + RIVALS_END_WITHIN;
+        }
+        // A rival that is alive again is asked for its work like any member.
+        self.nodes.retain(|rival| now < self.until && state_of(rival) != Some(State::Alive));
+    }
+
+    pub(crate) fn exist(&self) -> bool {
+        !self.nodes.is_empty()
+    }
+
+    pub(crate) fn poll_timeout(&self) -> Option<Instant> {
+        self.exist().then_some(self.until)
+    }
+}
