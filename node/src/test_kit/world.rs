@@ -264,8 +264,9 @@ impl World {
         let mut builder =
             if state.uses_token { Builder::from_token(token_of(&cluster())) } else { Builder::new("identity") };
         if let Some(script) = &state.started_for {
-            builder = script.options.apply(builder);
-            builder.host.zone = script.nodes.get(number).and_then(|machine| machine.zone.clone());
+            let machine = script.nodes.get(number).cloned().unwrap_or_default();
+            builder = script.options_of(&machine).apply(builder);
+            builder.host.zone = machine.zone;
         }
         if state.uses_discovery {
             let shared = Arc::downgrade(&self.shared);

@@ -1,9 +1,9 @@
-//! The application that each node of an incident runs: its methods, effects, shards and jobs.
+//! The application that each node of an incident runs: its methods, effects, shards, jobs and tasks for keys.
 
 use std::time::{Duration, UNIX_EPOCH};
 
 use swimring::test_kit::incident::player::Stage;
-use swimring::{Builder, Copies, Effect, MapOf, Method, Shard, Shards, Tick};
+use swimring::{Activation, Builder, Copies, Effect, Live, MapOf, Method, Shard, Shards, Tick};
 use tokio::time::sleep;
 
 use super::history::{NEVER, Run, Task, mark};
@@ -21,6 +21,7 @@ pub(super) const BOOK: Method<String, usize, String> = Method::new("book");
 /// Also takes the key to which it sends a message.
 pub(super) const ORDER: Method<String, (usize, String), String> = Method::new("order");
 pub(super) const TICK: Method<u64, (), ()> = Method::new("tick");
+pub(super) const TASKS: Live<(), ()> = Live::new("tasks-of-keys");
 const RECEIVE: Method<String, usize, ()> = Method::new("receive");
 const SHIP: Effect<String, usize> = Effect::new("ship");
 
@@ -94,6 +95,7 @@ fn add_work(builder: Builder, recorder: Recorder, work: &Work) -> Builder {
         Work::Job { name, period } => {
             builder.every(&name.clone(), period, move |tick| run_job(recorder.clone(), name.clone(), tick))
         }
+        Work::Tasks { save, .. } => builder.live(TASKS, move |live| run_task(recorder.clone(), save, live)),
         Work::Timers(_) => builder.method(TICK, move |ticks, (), turn| {
             recorder.begin(Task::Timer);
             *ticks += 1;
@@ -106,6 +108,14 @@ async fn run_shard(recorder: Recorder, work: String, shard: Shard) {
     let _running = recorder.begin(Task::Shard { work, number: shard.number() });
     shard.stopping().cancelled().await;
     sleep(WORK_TAKES).await;
+}
+
+async fn run_task(recorder: Recorder, save: Duration, mut live: Activation<(), ()>) {
+    let _running = recorder.begin(Task::Key(String::from_utf8_lossy(live.key()).into()));
+    while let Some(((), reply)) = live.next().await {
+        reply.send(&());
+    }
+    sleep(save).await;
 }
 
 async fn run_job(recorder: Recorder, name: String, tick: Tick) {

@@ -63,8 +63,8 @@ described! {
         MajorityServes: "a majority, or one of two equal sides, is ready",
         EffectRuns: "the effect of a write that is kept runs",
         MessageArrives: "its message takes effect once, and in order",
-        RunsOnce: "no shard runs twice at once, and no job or effect is repeated",
-        ShardsRun: "in a settled cluster, each shard runs",
+        RunsOnce: "no shard or task of a key runs twice at once, and no job or effect is repeated",
+        ShardsRun: "in a settled cluster, each shard and each task with commands runs",
     }
 }
 

@@ -94,7 +94,7 @@ fn draw_work(draft: &mut Draft) {
     let latency = draft.pick(&["1ms..3ms", "5ms..30ms"]);
     draft.add(format!("link latency={latency}"));
     draft.add("data rate=60 keys=30 kinds=orders,orders,orders,transfers,locks,counters");
-    draft.add("work queue shards=8 ; job report every=1s ; expect lost<=0 ; expect stale<=0");
+    draft.add("work queue shards=8 ; job report every=1s ; tasks 4 ; expect lost<=0 ; expect stale<=0");
     for _ in 0..draft.between(2, 4) {
         let action = draft.pick(&["crash", "crash", "leave", "cordon"]);
         let node = draft.between(1, nodes);

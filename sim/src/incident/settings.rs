@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use swimring::{Eviction, Preset};
 
-use super::script::{Kind, Script};
+use super::script::{Kind, Machine, Options, Script};
 
 #[derive(Copy, Clone, Debug)]
 pub(crate) struct Settings {
@@ -27,8 +27,36 @@ pub(crate) struct Settings {
 }
 
 impl Settings {
+    /// Where the options of nodes differ, the weakest promise counts.
     pub(super) fn of(script: &Script) -> Self {
-        let (options, eviction) = script.options.values();
+        let of_machine = |machine: &Machine| Self::of_options(script, &script.options_of(machine));
+        let (spares, founders): (Vec<_>, Vec<_>) = script.nodes.iter().partition(|machine| machine.is_spare);
+        let founded = founders.into_iter().map(of_machine).reduce(Self::weaker);
+        let founded = founded.unwrap_or_else(|| Self::of_options(script, &script.options));
+        let takes_keys = |spare: &&Machine| {
+            let (options, _) = script.options_of(spare).values();
+            !founded.has_majority_rule || options.majority || options.end_linearizability
+        };
+        spares.into_iter().filter(takes_keys).map(of_machine).fold(founded, Self::weaker)
+    }
+
+    fn weaker(self, other: Self) -> Self {
+        Self {
+            has_majority_rule: self.has_majority_rule && other.has_majority_rule,
+            expected: self.expected.min(other.expected),
+            saves: self.saves && other.saves,
+            syncs: self.syncs && other.syncs,
+            copies: self.copies.min(other.copies),
+            eviction: if self.eviction == Eviction::None { other.eviction } else { self.eviction },
+            has_small_stores: self.has_small_stores || other.has_small_stores,
+            detection: self.detection.max(other.detection),
+            isolation: self.isolation.max(other.isolation),
+            ..self
+        }
+    }
+
+    fn of_options(script: &Script, options: &Options) -> Self {
+        let (options, eviction) = options.values();
         let (detection, isolation) = waits_of(options.preset);
         Self {
             has_majority_rule: options.majority,

@@ -9,7 +9,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::anomalies::SETTLED_AFTER;
-use super::application::{self, Recorder, TICK, inbox_of};
+use super::application::{self, Recorder, TASKS, TICK, inbox_of};
 use super::client::{Answer, Request, verbs};
 use super::history::{Key, Nodes, Operation, Outcome, Process, Snapshot};
 use super::script::{Kind, Load, Script, Verb, Work};
@@ -24,6 +24,9 @@ const GAPS_CLOSE_WITHIN: Duration = Duration::from_secs(30);
 /// Longer than the longest pause between two attempts of an effect or a message.
 const OUTBOXES_EMPTY_WITHIN: Duration = Duration::from_secs(90);
 const STATUS_EVERY: Duration = Duration::from_secs(10);
+const COMMAND_EVERY: Duration = Duration::from_millis(500);
+/// Longer than a save, and the waits of a new owner.
+const TASKS_START_WITHIN: Duration = Duration::from_secs(12);
 const PROBES_AT_ONCE: usize = 100;
 
 #[derive(Clone)]
@@ -37,6 +40,11 @@ struct Clients {
 pub(super) async fn run(stage: Stage, script: &Script) {
     let clients = Clients::start(stage.clone(), script).await;
     clients.fill(script).await;
+    for work in &script.work {
+        if let Work::Tasks { keys, .. } = work {
+            tokio::spawn(clients.clone().keep_commanding(*keys));
+        }
+    }
     sleep(WARM_UP).await;
     let tasks = [
         tokio::spawn(clients.clone().keep_busy(script.data.rate)),
@@ -149,6 +157,19 @@ impl Clients {
         self.begin(node, key, verb.map_or(Verb::Read, |verb| **verb), false);
     }
 
+    /// Sends commands to the task of each key. The history has the tasks, and not these commands.
+    async fn keep_commanding(self, keys: usize) {
+        let mut random = self.stage.sim.random();
+        loop {
+            for key in 0..keys {
+                let Some(number) = self.any_node(&mut random) else { break };
+                let node = self.stage.sim.node(number);
+                self.stage.sim.spawn_on(number, async move { node.live(TASKS).call(&format!("task{key}"), &()).await });
+            }
+            sleep(COMMAND_EVERY).await;
+        }
+    }
+
     /// These writes only take room, so the history does not have them.
     async fn keep_churning(self) {
         let mut random = self.stage.sim.random();
@@ -207,6 +228,9 @@ impl Clients {
         self.stage.wait_until(GAPS_CLOSE_WITHIN, || self.holds(|now| now.nodes.iter().all(|node| !node.has_gap))).await;
         if script.data.kinds.contains(&Kind::Order) {
             self.stage.wait_until(OUTBOXES_EMPTY_WITHIN, || self.stage.are_outboxes_empty()).await;
+        }
+        if script.work.iter().any(|work| matches!(work, Work::Tasks { .. })) {
+            sleep(TASKS_START_WITHIN).await;
         }
         self.audit().await;
         self.stage.observe();

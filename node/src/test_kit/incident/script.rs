@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-pub use self::options::Options;
+pub use self::options::{Options, Overrides};
 pub use self::parse::ScriptError;
 use crate::test_kit::DiskFault;
 
@@ -70,6 +70,7 @@ pub struct Machine {
     pub zone: Option<String>,
     /// Whether it is off until a step starts it.
     pub is_spare: bool,
+    pub overrides: Overrides,
 }
 
 /// The keys of the workload, and its first rate.
@@ -131,9 +132,20 @@ pub struct Load {
 
 #[derive(Clone, PartialEq, Debug)]
 pub enum Work {
-    Shards { name: String, count: u32 },
-    Job { name: String, period: Duration },
+    Shards {
+        name: String,
+        count: u32,
+    },
+    Job {
+        name: String,
+        period: Duration,
+    },
     Timers(usize),
+    /// A task for each of so many keys, and how long each takes to save.
+    Tasks {
+        keys: usize,
+        save: Duration,
+    },
 }
 
 /// Some nodes.
@@ -284,6 +296,10 @@ impl Script {
     /// The number in the name of the first node.
     pub fn first(&self) -> usize {
         usize::from(!self.counts_from_zero)
+    }
+
+    pub fn options_of(&self, machine: &Machine) -> Options {
+        self.options.with(&machine.overrides)
     }
 
     pub fn has_stuck_runtimes(&self) -> bool {

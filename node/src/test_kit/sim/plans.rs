@@ -103,7 +103,7 @@ impl Sim {
         let planned = state.started_for.as_ref().map_or(&[][..], |script| &script.nodes);
         let of_running = |number: usize| {
             let node = &state.slots[number].running.as_ref()?.node;
-            Some(Machine { zone: node.view().member(node.id())?.record.profile().zone.clone(), is_spare: false })
+            Some(Machine { zone: node.view().member(node.id())?.record.profile().zone.clone(), ..Machine::default() })
         };
         (0..state.slots.len())
             .map(|number| planned.get(number).cloned().or_else(|| of_running(number)).unwrap_or_default())

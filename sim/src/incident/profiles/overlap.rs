@@ -36,6 +36,7 @@ pub(super) fn draw(draft: &mut Draft, mode: Mode) {
     generator.add_options();
     generator.add_workload();
     generator.add_faults();
+    generator.add_node_without_rule();
 }
 
 impl Generator<'_> {
@@ -69,7 +70,7 @@ impl Generator<'_> {
         let keys = self.draft.pick(&[20, 40, 80]);
         self.draft.add(format!("data rate={rate} keys={keys} kinds={kinds} deadline=2s"));
         if self.draft.percent(25) {
-            self.draft.add("work queue shards=6 ; job report every=2s");
+            self.draft.add("work queue shards=6 ; job report every=2s ; tasks 6 save=3s");
         }
     }
 
@@ -135,6 +136,15 @@ impl Generator<'_> {
         let second = who(&order[1..=self.draft.between(1, order.len() / 2)]);
         let lasts = time(self.around_timeout(&TIMEOUTS_MS[3..]));
         self.draft.add(format!("then cut {second} for {lasts}"));
+    }
+
+    /// An operator has forgotten the flag. The node must take no keys, whatever else happens.
+    fn add_node_without_rule(&mut self) {
+        if self.mode != Mode::AllSidesServe && !self.has_spares && self.draft.percent(15) {
+            self.draft.add("nodes 1 spare --no-majority --no-save-sync");
+            let at = time(self.draft.seconds(0, 10));
+            self.draft.add(format!("at {at} start n{}", self.nodes.len() + 1));
+        }
     }
 
     /// Returns the cut behind which they start.

@@ -39,6 +39,14 @@ struct Flag {
     value: Option<String>,
 }
 
+/// How the options of one node differ from those of the script.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Overrides {
+    set: Options,
+    /// The ids of the flags that it lacks.
+    removed: Vec<&'static str>,
+}
+
 fn flag_of(id: &str) -> String {
     format!("--{}", id.replace('_', "-"))
 }
@@ -65,7 +73,7 @@ impl Options {
                 let next = words.next_if(|next| !next.starts_with("--"));
                 value = Some(next.ok_or_else(|| format!("{flag} needs a value: {flag} {}", row.value))?);
             }
-            if row.form != Form::Repeated && self.0.iter().any(|earlier| earlier.id == row.id) {
+            if row.form != Form::Repeated && self.has(row.id) {
                 return Err(format!("{flag} is given twice: remove one"));
             }
             self.0.push(Flag { id: row.id, value: value.map(str::to_owned) });
@@ -91,6 +99,15 @@ impl Options {
         self.parse().ok().expect("`add` has parsed them")
     }
 
+    pub(super) fn with(&self, overrides: &Overrides) -> Self {
+        let is_kept = |flag: &&Flag| !overrides.removed.contains(&flag.id) && !overrides.set.has(flag.id);
+        Self(self.0.iter().filter(is_kept).chain(&overrides.set.0).cloned().collect())
+    }
+
+    fn has(&self, id: &str) -> bool {
+        self.0.iter().any(|flag| flag.id == id)
+    }
+
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -112,5 +129,32 @@ impl std::fmt::Display for Options {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let words = self.0.iter().flat_map(|flag| [Some(flag_of(flag.id)), flag.value.clone()]).flatten();
         f.write_str(&Vec::from_iter(words).join(" "))
+    }
+}
+
+impl Overrides {
+    /// `--no-FLAG` removes a flag.
+    pub(super) fn parse(words: &[&str]) -> Parsed<Self> {
+        let mut overrides = Self::default();
+        let (removals, flags): (Vec<&str>, Vec<&str>) = words.iter().partition(|word| word.starts_with("--no-"));
+        overrides.set.add(&flags.join(" "))?;
+        for removal in removals {
+            let id = row_of(&removal.replacen("no-", "", 1))?.id;
+            if overrides.set.has(id) {
+                return Err(format!("{removal} contradicts {}: remove one", flag_of(id)));
+            }
+            overrides.removed.push(id);
+        }
+        Ok(overrides)
+    }
+}
+
+/// With a space before each flag.
+impl std::fmt::Display for Overrides {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        for id in &self.removed {
+            write!(f, " {}", flag_of(&format!("no_{id}")))?;
+        }
+        if self.set.is_empty() { Ok(()) } else { write!(f, " {}", self.set) }
     }
 }

@@ -8,15 +8,18 @@ use std::time::Duration;
 use super::validate::Statement;
 use super::words::{Parsed, call, canonical, delay, duration, number, pair, percent, statements, time, unknown, words};
 use super::{
-    Action, Data, Limit, Link, Load, Machine, Measure, ProcessAction, Quality, Repeat, Script, Start, Step, Who, Work,
+    Action, Data, Limit, Link, Load, Machine, Measure, Overrides, ProcessAction, Quality, Repeat, Script, Start, Step,
+    Who, Work,
 };
 
 /// The majority rule allows no more, and whole nodes are too slow for more.
 const NODES_MAX: usize = 256;
 const RATES: RangeInclusive<u32> = 0..=10_000;
 const SECOND: Duration = Duration::from_secs(1);
-const STATEMENTS: [&str; 11] =
-    ["nodes", "options", "seeds", "link", "data", "work", "job", "timers", "at", "then", "expect"];
+const TASKS_SAVE_IN: Duration = Duration::from_millis(200);
+const SAVE_MAX: Duration = Duration::from_secs(5);
+const STATEMENTS: [&str; 12] =
+    ["nodes", "options", "seeds", "link", "data", "work", "job", "timers", "tasks", "at", "then", "expect"];
 /// Each action, and how it is written.
 const USAGES: [(&str, &str); 10] = [
     ("cut", "cut WHO [from WHO]"),
@@ -86,11 +89,13 @@ impl Script {
     fn add(&mut self, text: &str) -> Parsed<Statement> {
         let words = words(text)?;
         match &Vec::from_iter(words.iter().map(String::as_str))[..] {
-            ["nodes", rest @ ..] => return self.add_nodes(rest).map(|()| Statement::Nodes),
+            ["nodes", rest @ ..] => return self.add_nodes(rest).map(|()| Statement::Nodes(self.nodes.len() - 1)),
             ["data", rest @ ..] => return set_data(&mut self.data, rest).map(|()| Statement::Data),
             ["link", rest @ ..] => return Ok(Statement::Link(push(&mut self.links, link(rest)?))),
             all @ ["at" | "then", ..] => return Ok(Statement::Step(push(&mut self.steps, step(all)?))),
-            all @ ["work" | "job" | "timers", ..] => return Ok(Statement::Work(push(&mut self.work, work(all)?))),
+            all @ ["work" | "job" | "timers" | "tasks", ..] => {
+                return Ok(Statement::Work(push(&mut self.work, work(all)?)));
+            }
             ["expect", rest @ ..] => return Ok(Statement::Limit(push(&mut self.limits, limit(rest)?))),
             ["options", flags @ ..] => return self.options.add(&flags.join(" ")).map(|()| Statement::Options),
             ["seeds", "discovered"] => self.discovers_seeds = true,
@@ -105,13 +110,15 @@ impl Script {
     }
 
     fn add_nodes(&mut self, words: &[&str]) -> Parsed<()> {
-        let usage = "write `nodes N [zone=NAME] [spare]`";
+        let usage = "write `nodes N [zone=NAME] [spare] [FLAGS]`";
         let (count, settings) = words.split_first().ok_or(usage)?;
         let count = within("the number of nodes", count, 1..=NODES_MAX)?;
         if self.nodes.len() + count > NODES_MAX {
             return Err(format!("a plan has at most {NODES_MAX} nodes: `plan 1` simulates larger clusters"));
         }
-        let mut machine = Machine::default();
+        let first_flag = settings.iter().position(|word| word.starts_with("--")).unwrap_or(settings.len());
+        let (settings, flags) = settings.split_at(first_flag);
+        let mut machine = Machine { overrides: Overrides::parse(flags)?, ..Machine::default() };
         for word in settings {
             match word.split_once('=') {
                 Some(("zone", zone)) => machine.zone = Some(name(zone)?),
@@ -193,8 +200,16 @@ fn work(words: &[&str]) -> Parsed<Work> {
             Work::Job { name: name(of)?, period: time_within("a period", period, SECOND..=3_600 * SECOND)? }
         }
         (["timers", count], None) => Work::Timers(within("timers", count, 1..=100)?),
-        _ => return Err("write `work NAME shards=N`, `job NAME every=T` or `timers N`".into()),
+        (["tasks", keys], None) => tasks(keys, TASKS_SAVE_IN)?,
+        (["tasks", keys, _], Some(("save", save))) => {
+            tasks(keys, time_within("a save", save, Duration::ZERO..=SAVE_MAX)?)?
+        }
+        _ => return Err("write `work NAME shards=N`, `job NAME every=T`, `timers N` or `tasks N [save=T]`".into()),
     })
+}
+
+fn tasks(keys: &str, save: Duration) -> Parsed<Work> {
+    Ok(Work::Tasks { keys: within("tasks", keys, 1..=100)?, save })
 }
 
 fn limit(words: &[&str]) -> Parsed<Limit> {

@@ -14,7 +14,7 @@ impl Display for Script {
             if let Some(zone) = &equal[0].zone {
                 write!(f, " zone={zone}")?;
             }
-            writeln!(f, "{}", if equal[0].is_spare { " spare" } else { "" })?;
+            writeln!(f, "{}{}", if equal[0].is_spare { " spare" } else { "" }, equal[0].overrides)?;
         }
         if !self.options.is_empty() {
             writeln!(f, "options {}", self.options)?;
@@ -50,6 +50,7 @@ impl Display for Work {
         match self {
             Self::Shards { name, count } => write!(f, "work {name} shards={count}"),
             Self::Job { name, period } => write!(f, "job {name} every={}", time(*period)),
+            Self::Tasks { keys, save } => write!(f, "tasks {keys} save={}", time(*save)),
             Self::Timers(count) => write!(f, "timers {count}"),
         }
     }

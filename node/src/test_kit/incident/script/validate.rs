@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use swimring_runtime::options::table::NodeOptions;
+
 use super::words::Parsed;
 use super::{Action, Command, DiskAction, Link, ProcessAction, Script, Start, Step, Who, Work};
 
@@ -17,7 +19,8 @@ const WORK_MAX: usize = 32;
 /// A statement, by its index among those of its kind.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
 pub enum Statement {
-    Nodes,
+    /// By the index of its last node.
+    Nodes(usize),
     Options,
     Data,
     Link(usize),
@@ -35,7 +38,11 @@ impl Script {
     pub fn validate(&self) -> Result<(), (Statement, String)> {
         let at = |statement| move |problem| (statement, problem);
         self.validate_options().map_err(at(Statement::Options))?;
-        self.validate_nodes().map_err(at(Statement::Nodes))?;
+        for (index, machine) in self.nodes.iter().enumerate().rev() {
+            let (options, _) = self.options_of(machine).values();
+            options.check().map_err(at(Statement::Nodes(index)))?;
+        }
+        self.validate_nodes().map_err(at(Statement::Nodes(self.nodes.len().saturating_sub(1))))?;
         for (index, link) in self.links.iter().enumerate() {
             self.validate_usual_link(link).map_err(at(Statement::Link(index)))?;
         }
@@ -98,14 +105,20 @@ impl Script {
             "spare nodes come after the others",
         )?;
         let running = self.nodes.iter().filter(|machine| !machine.is_spare).count();
-        let (options, _) = self.options.values();
-        let lacks_majority = options.majority && 2 * running <= options.expect;
-        let lacks_files = options.save.is_some() && running < options.expect;
-        let can_form = self.nodes.is_empty() || !lacks_majority && !lacks_files;
-        require(
-            can_form,
-            format!("{running} nodes would wait for more with --expect {}: add nodes, or lower it", options.expect),
-        )
+        for options in self.options_of_nodes().take(running) {
+            let lacks_majority = options.majority && 2 * running <= options.expect;
+            let lacks_files = options.save.is_some() && running < options.expect;
+            let can_form = !lacks_majority && !lacks_files;
+            require(
+                can_form,
+                format!("{running} nodes would wait for more with --expect {}: add nodes, or lower it", options.expect),
+            )?;
+        }
+        Ok(())
+    }
+
+    fn options_of_nodes(&self) -> impl Iterator<Item = NodeOptions> {
+        self.nodes.iter().map(|machine| self.options_of(machine).values().0)
     }
 
     fn validate_usual_link(&self, link: &Link) -> Parsed<()> {
@@ -115,8 +128,9 @@ impl Script {
 
     fn validate_work(&self, index: usize) -> Parsed<()> {
         let name_of = |work: &Work| match work {
-            Work::Shards { name, .. } | Work::Job { name, .. } => Some(name.clone()),
-            Work::Timers(_) => None,
+            Work::Shards { name, .. } | Work::Job { name, .. } => format!("work {name}"),
+            Work::Timers(_) => "timers".into(),
+            Work::Tasks { .. } => "tasks".into(),
         };
         let is_new = self.work[..index].iter().all(|earlier| name_of(earlier) != name_of(&self.work[index]));
         require(is_new, "an earlier statement has this work already: rename or remove one")?;
@@ -141,13 +155,16 @@ impl Script {
         if self.nodes.is_empty() {
             return Ok(());
         }
-        let (options, _) = self.options.values();
+        let mut nodes = self.options_of_nodes();
         match action {
             Action::Disk(DiskAction::Wiped, _) => Ok(()),
-            Action::Disk(..) | Action::Run(Command::Resume, _) => {
-                require(options.save.is_some(), "the nodes save nothing: add `options --save /values`")
+            Action::Disk(..) | Action::Run(Command::Resume, _) => require(
+                nodes.any(|options| options.save.is_some()),
+                "the nodes save nothing: add `options --save /values`",
+            ),
+            Action::Run(Command::ResetMajority, _) => {
+                require(nodes.any(|options| options.majority), "add `options --majority`")
             }
-            Action::Run(Command::ResetMajority, _) => require(options.majority, "add `options --majority`"),
             Action::Process(ProcessAction::Start, who) => self.validate_fixed(who),
             _ => Ok(()),
         }
