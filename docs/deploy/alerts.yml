@@ -142,6 +142,15 @@ groups:
           summary: "{{ $labels.instance }} does not reach a majority of its cluster, and refuses all work."
           runbook: "Run `swimring status` there. Start the missing nodes, or repair the network. If they are lost for good, see the majority rule in docs/guarantees.md."
 
+      # It also fires in a rolling restart that turns the rule on or off, if that takes longer.
+      - alert: SwimringNotLinearizable
+        expr: min by (job) (swimring_linearizable) == 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.job }} runs with the majority rule, but its keys are not linearizable: a partition can bring back old values."
+          runbook: "Run `swimring status`. It names the members that lack --majority, a store, memory or an upgrade."
+
       - alert: SwimringStoreFull
         expr: >-
           (swimring_entry_bytes > 0.9 * swimring_entry_bytes_limit or swimring_entries > 0.9 * swimring_entries_limit)

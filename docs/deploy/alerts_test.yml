@@ -217,6 +217,19 @@ tests:
           - { labels: '{alertname="SwimringNoMajority", instance="a"}', value: 1 }
       - { expr: 'ALERTS', eval_time: 8m }
 
+  - name: a member runs without the majority rule for a quarter of an hour
+    interval: 1m
+    input_series:
+      - { series: 'swimring_linearizable{job="swimring", instance="a"}', values: "1 0x14 1x10" }
+      - { series: 'swimring_linearizable{job="swimring", instance="b"}', values: "1 0x14 1x10" }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertstate="firing"}', eval_time: 4m }
+      - expr: 'count by (alertname) (ALERTS{alertstate="firing"})'
+        eval_time: 8m
+        exp_samples:
+          - { labels: '{alertname="SwimringNotLinearizable"}', value: 1 }
+      - { expr: 'ALERTS', eval_time: 20m }
+
   - name: a gap that ends without its values
     interval: 1m
     input_series:
