@@ -383,7 +383,8 @@ impl Majority {
     }
 
     fn forget_unused_voters(&mut self, now: Instant) {
-        if self.state.voters.is_some() && now >= self.polled_at + FORGOTTEN_AFTER {
+        // The next process of a node that may not take keys has to know that too.
+        if !self.abstains && self.state.voters.is_some() && now >= self.polled_at + FORGOTTEN_AFTER {
             let is_newcomer = self.state.is_newcomer;
             self.state = Remembered { token: self.rng.next_u64(), is_newcomer, ..Remembered::default() };
             self.is_unstored = true;

@@ -97,6 +97,14 @@ fn an_owner_takes_its_values_even_beyond_its_limits() {
 }
 
 #[test]
+fn the_options_of_a_single_node_count_for_the_rules() {
+    let (_, rules) = allowed("nodes 1 ; nodes 1 --weight 0 ; data rate=2 keys=4 ; at 1s leave n1 for 2s");
+    assert!(rules.contains(&Rule::HoldersLost), "{rules:?}");
+    let (_, rules) = allowed("nodes 2 ; nodes 1 --majority --expect 3 ; data rate=1 keys=4 ; at 1s crash nodes(n1 n2)");
+    assert!(rules.contains(&Rule::AwaitsMembers), "{rules:?}");
+}
+
+#[test]
 fn a_limit_counts_only_its_callers() {
     let plan = "nodes 2 ; data keys=4 ; at 0s leave n1 ; expect operations>=20 at";
     assert_eq!(run(&format!("{plan} n1")).findings.oracle(), "Expect");
@@ -142,6 +150,7 @@ fn a_wrong_plan_gets_its_line_and_the_way_out() {
         ("nodes 1 --no-majorty", "--majority"),
         ("nodes 1 --majority --no-majority", "contradicts"),
         ("nodes 2 --save-sync", "--save and --majority"),
+        ("nodes 1 --weight 2 spare", "[spare] [FLAGS]"),
         ("tasks 3 save=1h", "5s"),
         ("link loss=50%", "at 30s"),
         ("data rate=10000 keys=1", "keys="),

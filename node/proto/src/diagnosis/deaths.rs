@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use super::{DEATH_IS_NEWS_S, Death, Problem, Severity, Survey, duration, names, problem};
+use super::{DEATH_IS_NEWS_S, Death, Problem, Severity, Survey, SurveyedMember, duration, names, problem};
+use crate::eligibility::Reason;
 
 impl Survey {
     /// Whether an operator should hear of a death first: it is recent, and no other member has replaced the dead one.
@@ -26,7 +27,9 @@ impl Survey {
     }
 
     fn advice_on_deaths(&self) -> String {
-        let meanwhile = if self.reports().any(|(_, report)| report.majority.is_some()) {
+        let knows_rule =
+            |member: &SurveyedMember| member.report.majority.is_some() || member.reason() == Some(Reason::LacksRule);
+        let meanwhile = if self.members.iter().any(knows_rule) {
             "only a side with a majority serves keys and runs shards"
         } else {
             "both sides serve all keys and run all shards, and the later write of a key wins"

@@ -32,7 +32,9 @@ impl Survey {
 
     /// Whether keys go on from saved files after a loss.
     pub(super) fn may_lose_only_writes(&self) -> bool {
-        self.is_linearizable() && self.data().all(|data| data.saving.is_some())
+        let owners = self.members.iter().filter(|member| member.share > 0.0);
+        let mut stores = owners.filter_map(|owner| owner.report.basics.as_ref()?.data.as_ref());
+        self.is_linearizable() && stores.all(|data| data.saving.is_some())
     }
 
     /// Gaps that have ended without their values.

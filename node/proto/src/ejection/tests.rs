@@ -100,7 +100,7 @@ fn a_node_that_fails_again_stays_out_longer_until_it_is_forgiven() {
     let mut node = Node::new();
     let [first, second, third] = [(); 3].map(|()| fail_and_return(&mut node));
     assert!(first < second && second < third, "{first}, {second}, {third}");
-    node.now = node.now + FORGIVEN_AFTER;
+    node.now = node.now + Duration::from_secs(600);
     assert_eq!(fail_and_return(&mut node), first);
 }
 

@@ -16,7 +16,7 @@ pub(crate) struct Gate {
     is_open: bool,
     /// The other present members that follow epochs.
     followers: BTreeSet<NodeId>,
-    /// It stays true while this node is cut off from all owners.
+    /// It stays true while this node is cut off from all owners. After a restart, the state directory tells.
     are_epochs_on: bool,
     owns_keys: bool,
     refusal: Option<Reason>,
@@ -41,6 +41,7 @@ impl Gate {
     }
 
     pub(crate) fn follow(&mut self, majority: &Majority, membership: &Membership) {
+        self.are_epochs_on |= majority.is_newcomer() && majority.knows_epochs();
         let mut members = membership.roster().iter();
         if self.are_epochs_on && self.followers.is_empty() && members.any(|(_, member)| member.owns()) {
             self.are_epochs_on = false;

@@ -33,7 +33,11 @@ impl Majority {
 
     /// Whether this node obeys the rule, and knows that epochs are on.
     pub fn follows_epochs(&self) -> bool {
-        self.expected.is_some() && self.state.lists.is_some()
+        self.expected.is_some() && self.knows_epochs()
+    }
+
+    pub(crate) fn knows_epochs(&self) -> bool {
+        self.state.lists.is_some()
     }
 
     /// `None` without the rule.

@@ -4,6 +4,7 @@ use std::sync::{Arc, OnceLock, PoisonError, RwLock, Weak};
 
 use bytes::Bytes;
 use swimring_membership::{Founding, NodeId, codec};
+use swimring_proto::eligibility::Reason;
 use swimring_proto::footprint::Footprint;
 use swimring_proto::member_report::{Load, MemberReport, Memory};
 use swimring_proto::report::{DataCounts, KeyReport, Question, Report};
@@ -139,9 +140,10 @@ impl Host {
         }
         self.0.reporters.add_to(question, &mut report);
         let replies = self.ask_members(survey::ask_first(&view, question, self.0.probe_period)).await;
+        let reason = self.calls().why_not_ready();
         let mut own = MemberReport {
             release: Some(RELEASE.into()),
-            reason: self.calls().why_not_ready().map(|reason| reason.code().into()),
+            reason: reason.map(|reason| reason.code().into()),
             majority: self.majority_report(),
             memory: report.data.as_ref().and_then(|data| self.memory(data)),
             work: self.work().reports().await,
@@ -155,7 +157,8 @@ impl Host {
         if let Founding::Awaits(seeds) = view.founding() {
             own.awaited_seeds = seeds.iter().map(ToString::to_string).collect();
         }
-        if let Some(keeper) = self.keeper() {
+        // A store outside the epochs cannot tell which values are missing.
+        if let Some(keeper) = self.keeper().filter(|_| !reason.is_some_and(Reason::protects_epochs)) {
             keeper.add_to(&mut own);
         }
         own.add(&view, question, replies.answers);

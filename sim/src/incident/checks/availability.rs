@@ -141,7 +141,8 @@ fn check_recovery(run: &Circumstances<'_>, phase: &Phase, findings: &mut Finding
     intact.retain(|node| run.history.disk_losses.iter().all(|loss| loss.node != *node));
     let votes = last.nodes_with(|node| node.has_vote).len();
     let voters = last.nodes.iter().map(|node| node.voters).max().unwrap_or_default();
-    let awaits_majority = run.settings.has_majority_rule && 2 * votes <= voters;
+    let has_rule_anywhere = run.settings.has_majority_rule || voters > 0;
+    let awaits_majority = has_rule_anywhere && 2 * votes <= voters;
     let awaits_files = last.nodes.iter().any(|node| node.awaits_nodes);
     let is_off = phase.nodes_with(Process::exists).is_empty();
     let rule = (intact != members && (awaits_majority || awaits_files) || is_off).then_some(Rule::AwaitsMembers);

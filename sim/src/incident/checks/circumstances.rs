@@ -55,8 +55,8 @@ fn is_split(snapshot: &Snapshot) -> bool {
 fn process_ends(history: &History, splits: &[Period]) -> Vec<ProcessEnd> {
     let mut ends = Vec::new();
     for (before, after) in history.snapshots.iter().zip(&history.snapshots[1..]) {
-        let has_successor =
-            after.nodes.iter().any(|node| node.is_ready) && !splits.iter().any(|split| split.contains(&after.at));
+        let has_successor = after.nodes.iter().any(|node| node.is_ready && !node.is_bystander)
+            && !splits.iter().any(|split| split.contains(&after.at));
         for node in &before.nodes_with(|node| node.process.exists()) - &after.nodes_with(|node| node.process.exists()) {
             let is_loss = after.nodes[node].process == Process::Crashed || !has_successor;
             ends.push(ProcessEnd { node, at: after.at, is_loss });

@@ -118,6 +118,9 @@ impl Script {
         }
         let first_flag = settings.iter().position(|word| word.starts_with("--")).unwrap_or(settings.len());
         let (settings, flags) = settings.split_at(first_flag);
+        if flags.iter().any(|word| *word == "spare" || word.starts_with("zone=")) {
+            return Err(format!("{usage}, in this order"));
+        }
         let mut machine = Machine { overrides: Overrides::parse(flags)?, ..Machine::default() };
         for word in settings {
             match word.split_once('=') {

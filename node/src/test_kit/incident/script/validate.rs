@@ -133,7 +133,7 @@ impl Script {
             Work::Tasks { .. } => "tasks".into(),
         };
         let is_new = self.work[..index].iter().all(|earlier| name_of(earlier) != name_of(&self.work[index]));
-        require(is_new, "an earlier statement has this work already: rename or remove one")?;
+        require(is_new, "an earlier statement has this work already: remove one, or rename it if it has a name")?;
         require(index < WORK_MAX, format!("a plan has at most {WORK_MAX} kinds of work"))
     }
 

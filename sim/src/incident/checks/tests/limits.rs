@@ -60,7 +60,7 @@ fn a_second_cluster_excuses_nothing_after_the_merge() {
     let founded = new_nodes_behind_a_cut("seeds discovered", &[N2, N3]).at(41).serve_alone(NEW).update(N4, "b");
     let merged = founded.start(&[N2, N3]).settle().at(50).read(N1, "a");
     merged.clone().assert_allowed_by(Rule::NewSeeds);
-    merged.read(N1, "").assert_violates(Property::OneCluster);
+    merged.read(N1, "").assert_violates(Property::Linearizable);
 }
 
 #[test]
