@@ -50,21 +50,6 @@ jobs:
       - run: cargo install cargo-deny --locked --debug
       - run: cargo deny check
 
-  long:
+  gate:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
-    runs-on: ubuntu-24.04
-    timeout-minutes: 360
-    steps:
-      - uses: actions/checkout@v5
-        with:
-          # The earlier releases are built from the history.
-          fetch-depth: 0
-      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component clippy
-      - run: .ci/long
-      - if: failure() || cancelled()
-        uses: actions/upload-artifact@v4
-        with:
-          name: logs
-          path: |
-            target/long/*.log
-            tests/fuzz/artifacts
+    uses: ./.github/workflows/long.yml

@@ -35,6 +35,10 @@ jobs:
           fi
           echo "version=$version" >>"$GITHUB_OUTPUT"
 
+  gate:
+    needs: version
+    uses: ./.github/workflows/long.yml
+
   archive:
     needs: version
     strategy:
@@ -86,7 +90,7 @@ jobs:
 
   publish:
     if: github.ref_type == 'tag'
-    needs: [archive, image]
+    needs: [gate, archive, image]
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     permissions:
