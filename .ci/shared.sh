@@ -46,3 +46,23 @@ simulate() {
     done
     [ -z "$failed" ] || fail "failed:$failed"
 }
+
+# expect_known_failures SIMULATOR FIRST_SEED OPTION NAME:SEEDS...: fails unless exactly the seeds in `sim/plans/failing-seeds.txt` do.
+expect_known_failures() {
+    need jq jq --version
+    local simulator=$1 first=$2 option=$3 end each name summary found known wrong=
+    shift 3
+    for each; do
+        name=${each%:*}
+        end=$((first + ${each#*:}))
+        # It exits with an error for a known failure too.
+        summary=$("$simulator" sweep "$option" "$name" --seeds "$first..$end" --json) || true
+        [ "$(jq .plans <<<"$summary")" = "${each#*:}" ] || fail "the sweep of $name has not finished"
+        found=$(jq -r '.failures[] | "\(.seed) \(.oracle)"' <<<"$summary" | sort | paste -sd ,)
+        known=$(awk -v name="$name" -v first="$first" -v end="$end" '$1 == name && first <= $2 && $2 < end { print $2, $3 }' \
+            sim/plans/failing-seeds.txt | sort | paste -sd ,)
+        echo "$each: ${found:-clean}"
+        [ "$found" = "$known" ] || wrong+=$'\n'"$name: found [$found], but the list has [$known]"
+    done
+    [ -z "$wrong" ] || fail "these differ from sim/plans/failing-seeds.txt:$wrong"
+}
