@@ -5,6 +5,8 @@ metadata:
   name: swimring
 spec:
   # No `replicas`: the autoscaler below sets them.
+  # Stops a rollout whose pods fail soon after their start.
+  minReadySeconds: 10
   strategy:
     # Each pod needs a machine of its own, so an old pod makes room for the new one. With a spare machine, swap the two numbers.
     rollingUpdate: { maxSurge: 0, maxUnavailable: 1 }
@@ -13,6 +15,9 @@ spec:
   template:
     metadata:
       labels: { app: swimring }
+      annotations:
+        # Without this, the cluster autoscaler never removes the machine of a pod with an emptyDir.
+        cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes: state
     spec:
       # SWIMRING_LINGER, time to hand over the values at 20 MiB per second or more, and a margin. A node ends as soon as it is done.
       terminationGracePeriodSeconds: 300
@@ -22,9 +27,15 @@ spec:
         runAsNonRoot: true
         runAsUser: 10001
         runAsGroup: 10001
-        # The group that may read the token.
+        # The group that may read the secrets.
         fsGroup: 10001
         seccompProfile: { type: RuntimeDefault }
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: { app: swimring }
       # To try this on a cluster with one machine, delete `affinity`.
       affinity:
         podAntiAffinity:
@@ -41,13 +52,13 @@ spec:
             # A file instead of a variable, so that the CA can be replaced without a restart.
             - { name: SWIMRING_TOKEN_FILE, value: /secrets/token }
             - { name: SWIMRING_LISTEN, value: "$(POD_IP):7946" }
-            # The headless service below has the addresses of all pods.
+            # The headless service has the addresses of all pods.
             - { name: SWIMRING_SEED, value: "swimring:7946" }
             # The same as minReplicas.
             - { name: SWIMRING_EXPECT, value: "3" }
             # All addresses, of IPv4 and IPv6.
             - { name: SWIMRING_REDIS, value: "[::]:6379" }
-            - { name: SWIMRING_REDIS_PASSWORD, valueFrom: { secretKeyRef: { name: swimring-redis, key: password } } }
+            - { name: SWIMRING_REDIS_PASSWORD_FILE, value: /redis/password }
             - { name: SWIMRING_METRICS, value: "[::]:7948" }
             # As long as Kubernetes may still send new clients here.
             - { name: SWIMRING_LINGER, value: "10" }
@@ -76,10 +87,12 @@ spec:
           volumeMounts:
             - { name: state, mountPath: /state }
             - { name: token, mountPath: /secrets, readOnly: true }
+            - { name: redis, mountPath: /redis, readOnly: true }
       volumes:
         - { name: state, emptyDir: {} }
         # A node refuses a token that everybody may read, which is the default mode.
         - { name: token, secret: { secretName: swimring-token, defaultMode: 0440 } }
+        - { name: redis, secret: { secretName: swimring-redis, defaultMode: 0440 } }
 ---
 apiVersion: autoscaling/v2
 kind: HorizontalPodAutoscaler
@@ -98,3 +111,13 @@ spec:
     scaleDown:
       # Each pod that leaves moves values, which takes CPU time at the others.
       policies: [{ type: Pods, value: 1, periodSeconds: 60 }]
+---
+# One eviction at a time. This also protects pods that are not ready, because their memory may have the only copy of a value.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: swimring
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: { app: swimring }

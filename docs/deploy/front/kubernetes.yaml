@@ -1,6 +1,5 @@
 # Three pods, each with an instance of the application and a node. docs/front.md explains the order of stopping. Needs Kubernetes 1.30,
-# and the secrets swimring-0 to swimring-2 of docs/deploying.md. It takes the place of the files in ../kubernetes, except for
-# disruption-budget.yaml.
+# and the secret swimring-token of docs/deploying.md. It takes the place of the files in ../kubernetes.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -10,6 +9,8 @@ spec:
   replicas: 3
   # A node without a majority is not ready, so the nodes must start together.
   podManagementPolicy: Parallel
+  # Stops a rollout whose pods fail soon after their start. Some versions of Kubernetes ignore this with `Parallel`.
+  minReadySeconds: 10
   selector:
     matchLabels: { app: swimring }
   template:
@@ -27,6 +28,12 @@ spec:
         fsGroup: 10001
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: { type: RuntimeDefault }
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: { app: swimring }
       # To try this on a cluster with one machine, delete `affinity`.
       affinity:
         podAntiAffinity:
@@ -57,11 +64,12 @@ spec:
         - name: swimring
           image: registry.example.com/swimring:0.1.5
           env:
-            - { name: POD_NAME, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
             - { name: POD_IP, valueFrom: { fieldRef: { fieldPath: status.podIP } } }
-            - { name: SWIMRING_IDENTITY, value: /identities/$(POD_NAME) }
+            # A file instead of a variable, so that the CA can be replaced without a restart.
+            - { name: SWIMRING_TOKEN_FILE, value: /secrets/token }
             - { name: SWIMRING_STATE, value: /state }
             - { name: SWIMRING_LISTEN, value: "$(POD_IP):7946" }
+            # The seeds and their number stay the same when you add pods.
             - { name: SWIMRING_SEED, value: "swimring-0.swimring:7946,swimring-1.swimring:7946,swimring-2.swimring:7946" }
             - { name: SWIMRING_EXPECT, value: "3" }
             # A node stops serving without a majority. docs/guarantees.md has the limits, and says when to leave this out.
@@ -100,13 +108,10 @@ spec:
             capabilities: { drop: [ALL] }
           volumeMounts:
             - { name: state, mountPath: /state }
-            - { name: identity-0, mountPath: /identities/swimring-0, readOnly: true }
-            - { name: identity-1, mountPath: /identities/swimring-1, readOnly: true }
-            - { name: identity-2, mountPath: /identities/swimring-2, readOnly: true }
+            - { name: token, mountPath: /secrets, readOnly: true }
       volumes:
-        - { name: identity-0, secret: { secretName: swimring-0, defaultMode: 0440 } }
-        - { name: identity-1, secret: { secretName: swimring-1, defaultMode: 0440 } }
-        - { name: identity-2, secret: { secretName: swimring-2, defaultMode: 0440 } }
+        # A node refuses a token that everybody may read, which is the default mode.
+        - { name: token, secret: { secretName: swimring-token, defaultMode: 0440 } }
   # The state directory has the list of voters of the majority rule, which has to outlast the pod.
   volumeClaimTemplates:
     - metadata: { name: state }
@@ -139,3 +144,13 @@ spec:
   selector: { app: swimring }
   ports:
     - { name: http, port: 80, targetPort: front }
+---
+# One eviction at a time. This also protects pods that are not ready, because their memory may have the only copy of a value.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: swimring
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: { app: swimring }

@@ -5,5 +5,7 @@ metadata:
   name: swimring
 spec:
   maxUnavailable: 1
+  # Without a majority no pod is ready, which would block every drain. An evicted pod keeps its values on its volume.
+  unhealthyPodEvictionPolicy: AlwaysAllow
   selector:
     matchLabels: { app: swimring }

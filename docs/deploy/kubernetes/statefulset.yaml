@@ -1,4 +1,4 @@
-# Three nodes, swimring-0 to swimring-2. Each one has its own identity, from a secret with its name.
+# Three nodes, swimring-0 to swimring-2. All pods have the same token, so `kubectl scale` can add more.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -8,6 +8,8 @@ spec:
   replicas: 3
   # A node without a majority is not ready, so the nodes must start together.
   podManagementPolicy: Parallel
+  # Stops a rollout whose pods fail soon after their start. Some versions of Kubernetes ignore this with `Parallel`.
+  minReadySeconds: 10
   selector:
     matchLabels: { app: swimring }
   template:
@@ -23,11 +25,17 @@ spec:
         runAsNonRoot: true
         runAsUser: 10001
         runAsGroup: 10001
-        # The group that may read the identities.
+        # The group that may read the secrets.
         fsGroup: 10001
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: { type: RuntimeDefault }
-      # To try this on a cluster with one machine, delete `affinity`.
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: { app: swimring }
+      # For a cluster with one machine, use ../overlays/one-machine.
       affinity:
         podAntiAffinity:
           # The copies of a value only help if they are on different machines.
@@ -39,13 +47,14 @@ spec:
         - name: swimring
           image: registry.example.com/swimring:0.1.5
           env:
-            - { name: POD_NAME, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
             - { name: POD_IP, valueFrom: { fieldRef: { fieldPath: status.podIP } } }
-            - { name: SWIMRING_IDENTITY, value: /identities/$(POD_NAME) }
+            # A file instead of a variable, so that the CA can be replaced without a restart.
+            - { name: SWIMRING_TOKEN_FILE, value: /secrets/token }
             - { name: SWIMRING_STATE, value: /data/state }
             # Values survive a stop of all pods.
             - { name: SWIMRING_SAVE, value: /data/values }
             - { name: SWIMRING_LISTEN, value: "$(POD_IP):7946" }
+            # The seeds and their number stay the same when you add pods.
             - { name: SWIMRING_SEED, value: "swimring-0.swimring:7946,swimring-1.swimring:7946,swimring-2.swimring:7946" }
             - { name: SWIMRING_EXPECT, value: "3" }
             # A node stops serving without a majority. docs/guarantees.md has the limits, and says when to leave this out.
@@ -54,7 +63,7 @@ spec:
             - { name: SWIMRING_SAVE_SYNC, value: "true" }
             # All addresses, of IPv4 and IPv6.
             - { name: SWIMRING_REDIS, value: "[::]:6379" }
-            - { name: SWIMRING_REDIS_PASSWORD, valueFrom: { secretKeyRef: { name: swimring-redis, key: password } } }
+            - { name: SWIMRING_REDIS_PASSWORD_FILE, value: /redis/password }
             - { name: SWIMRING_METRICS, value: "[::]:7948" }
             # As long as Kubernetes may still send new clients here.
             - { name: SWIMRING_LINGER, value: "10" }
@@ -87,15 +96,12 @@ spec:
             capabilities: { drop: [ALL] }
           volumeMounts:
             - { name: data, mountPath: /data }
-            - { name: identity-0, mountPath: /identities/swimring-0, readOnly: true }
-            - { name: identity-1, mountPath: /identities/swimring-1, readOnly: true }
-            - { name: identity-2, mountPath: /identities/swimring-2, readOnly: true }
+            - { name: token, mountPath: /secrets, readOnly: true }
+            - { name: redis, mountPath: /redis, readOnly: true }
       volumes:
-        # A node refuses keys that everybody may read, which is the default mode. All pods have the same volumes, so each one can read
-        # the identities of all. They are mounted as a whole because Kubernetes does not update files that are mounted with subPath.
-        - { name: identity-0, secret: { secretName: swimring-0, defaultMode: 0440 } }
-        - { name: identity-1, secret: { secretName: swimring-1, defaultMode: 0440 } }
-        - { name: identity-2, secret: { secretName: swimring-2, defaultMode: 0440 } }
+        # A node refuses a token that everybody may read, which is the default mode.
+        - { name: token, secret: { secretName: swimring-token, defaultMode: 0440 } }
+        - { name: redis, secret: { secretName: swimring-redis, defaultMode: 0440 } }
   volumeClaimTemplates:
     - metadata: { name: data }
       spec:
