@@ -1,11 +1,16 @@
 # Builds the archives and the images of a tag, runs the demo with each, and publishes them as the tag's release.
-# A manual run on a branch does the same, but publishes nothing.
+# The images also go to GitHub's registry, under the name of the repository. A run on a branch publishes nothing.
 name: Release
 
 on:
   push:
     tags: ["v*"]
   workflow_dispatch:
+  # These two find a broken archive or image before a release needs it.
+  pull_request:
+    paths: [.dockerignore, .github/workflows/release.yml, docs/deploy/Containerfile, docs/deploy/compose.yaml]
+  schedule:
+    - cron: "43 4 * * 1"
 
 permissions:
   contents: read
@@ -36,6 +41,7 @@ jobs:
           echo "version=$version" >>"$GITHUB_OUTPUT"
 
   gate:
+    if: github.ref_type == 'tag' || github.event_name == 'workflow_dispatch'
     needs: version
     uses: ./.github/workflows/long.yml
 
@@ -77,8 +83,25 @@ jobs:
       FILE: swimring-${{ needs.version.outputs.version }}-image-${{ matrix.cpu }}.tar.gz
     steps:
       - uses: actions/checkout@v5
-      - run: docker build --platform linux/${{ matrix.cpu }} -f docs/deploy/Containerfile -t "$IMAGE" .
+      - run: |
+          docker build --platform linux/${{ matrix.cpu }} -f docs/deploy/Containerfile -t "$IMAGE" \
+            --label "org.opencontainers.image.source=$GITHUB_SERVER_URL/$GITHUB_REPOSITORY" \
+            --label "org.opencontainers.image.version=${IMAGE#*:}" \
+            --label "org.opencontainers.image.revision=$GITHUB_SHA" .
       - run: docker run --rm "$IMAGE" demo
+      - name: A value survives new containers of the Compose file
+        working-directory: docs/deploy
+        run: |
+          swimring() { docker run --rm --user "$(id -u)" --volume "$RUNNER_TEMP:/keys" "$IMAGE" "$@"; }
+          swimring certs ca --cluster demo --out /keys/ca
+          echo "SWIMRING_TOKEN=$(swimring certs token --ca /keys/ca)" >.env
+          echo "SWIMRING_REDIS_PASSWORD=$(openssl rand -hex 16)" >>.env
+          trap 'docker compose logs; docker compose down' EXIT
+          docker compose up --wait --wait-timeout 120
+          docker compose exec -T swimring-0 swimring put greeting hello
+          docker compose down
+          docker compose up --wait --wait-timeout 120
+          test "$(docker compose exec -T swimring-1 swimring get greeting)" = hello
       - run: |
           docker save "$IMAGE" | gzip >"$FILE"
           sha256sum "$FILE" >"$FILE.sha256"
@@ -88,9 +111,38 @@ jobs:
           path: ${{ env.FILE }}*
           if-no-files-found: error
 
+  # Pushes the images that were tested, and one tag for both CPUs.
+  registry:
+    if: github.ref_type == 'tag'
+    needs: [version, gate, archive, image]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    permissions:
+      packages: write
+    env:
+      VERSION: ${{ needs.version.outputs.version }}
+    steps:
+      - uses: actions/download-artifact@v4
+        with:
+          pattern: image-*
+          merge-multiple: true
+      - run: sha256sum --check swimring-*.sha256
+      - run: docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
+        env:
+          GH_TOKEN: ${{ github.token }}
+      - run: |
+          # The name of an image must be in lower case.
+          image=ghcr.io/${GITHUB_REPOSITORY,,}:$VERSION
+          for cpu in amd64 arm64; do
+            docker load --input "swimring-$VERSION-image-$cpu.tar.gz"
+            docker tag "swimring:$VERSION" "$image-$cpu"
+            docker push "$image-$cpu"
+          done
+          docker buildx imagetools create --tag "$image" "$image-amd64" "$image-arm64"
+
   publish:
     if: github.ref_type == 'tag'
-    needs: [gate, archive, image]
+    needs: [gate, archive, image, registry]
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     permissions:
@@ -102,7 +154,7 @@ jobs:
       - run: sha256sum --check swimring-*.sha256
       - run: |
           gh release create "$GITHUB_REF_NAME" swimring-* --verify-tag --title "Swimring ${GITHUB_REF_NAME#v}" \
-            --notes "See the [changelog]($GITHUB_SERVER_URL/$GH_REPO/blob/$GITHUB_REF_NAME/CHANGELOG.md)."
+            --notes "See the [changelog]($GITHUB_SERVER_URL/$GH_REPO/blob/$GITHUB_REF_NAME/CHANGELOG.md). The image is ghcr.io/${GH_REPO,,}:${GITHUB_REF_NAME#v}."
         env:
           GH_REPO: ${{ github.repository }}
           GH_TOKEN: ${{ github.token }}

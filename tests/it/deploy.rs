@@ -137,6 +137,35 @@ fn the_context_of_the_image_has_only_what_the_build_copies() {
 }
 
 #[test]
+fn the_image_is_built_with_the_compiler_of_the_release() {
+    let workflow = read(&root().join(".github/workflows/release.yml"));
+    let pinned = workflow.lines().find_map(|line| line.trim().strip_prefix("RUSTUP_TOOLCHAIN: "));
+    let pinned = pinned.expect("the workflow pins a compiler");
+    let stages = instructions("FROM");
+    assert!(stages[0][0].contains(&format!("rust:{pinned}-")), "{stages:?}");
+}
+
+#[test]
+fn the_kustomization_lists_every_manifest_of_its_folder() {
+    let folder = root().join("docs/deploy/kubernetes");
+    let kustomization = folder.join("Kustomization");
+    let text = read(&kustomization);
+    let resources = text.lines().filter_map(|line| line.strip_prefix("  - "));
+    let listed: BTreeSet<PathBuf> = resources.map(|name| folder.join(name)).collect();
+    let present: BTreeSet<PathBuf> = files(&folder).into_iter().filter(|path| *path != kustomization).collect();
+    assert_eq!(listed, present);
+}
+
+#[test]
+fn pods_need_no_secret_of_their_own() {
+    for manifest in ["kubernetes/statefulset.yaml", "kubernetes-deployment.yaml", "front/kubernetes.yaml"] {
+        let text = read(&root().join("docs/deploy").join(manifest));
+        let variables = names(&text, "SWIMRING_");
+        assert!(variables.contains("SWIMRING_TOKEN_FILE") && !variables.contains("SWIMRING_IDENTITY"), "{manifest}");
+    }
+}
+
+#[test]
 fn the_unit_lets_scripts_lower_their_priority() {
     let unit = read(&root().join("docs/deploy/swimring.service"));
     // The last line that covers a system call decides.
