@@ -21,6 +21,7 @@ use crate::{Builder, Eviction};
 
 const TOKEN: &str = "SWIMRING_TOKEN";
 const CONFIG: &str = "SWIMRING_CONFIG";
+const OF_SEEDS: [&str; 2] = ["SWIMRING_SEED", "SWIMRING_SEED_FILE"];
 
 /// Why [`Builder::from_env`] has failed. It names the variable, and shows no secret.
 #[derive(Clone, PartialEq, Eq, thiserror::Error)]
@@ -57,6 +58,7 @@ impl Debug for InvalidEnvironment {
 impl Builder {
     /// A node that is configured by the `SWIMRING_…` variables of `swimring node`, with the same syntax and defaults. An empty variable
     /// counts as unset. Methods that are called afterwards override the variables; [`seed`](Self::seed) and [`tag`](Self::tag) add to them.
+    /// With an empty `SWIMRING_SEED`, no other seed and `SWIMRING_EXPECT` above 1, the node waits for another one.
     ///
     /// One of `SWIMRING_TOKEN_FILE`, `SWIMRING_TOKEN` and `SWIMRING_IDENTITY` is required, and the first that is set
     /// counts. On your own machine, `SWIMRING_DEV=1` takes their place: see [`dev`](Self::dev).
@@ -80,13 +82,15 @@ impl Builder {
     }
 }
 
-/// The variables that are set and not blank.
+/// The variables that are set. Only those of seeds may be blank.
 struct Variables(BTreeMap<String, OsString>);
 
 impl Variables {
     fn new(all: impl Iterator<Item = (OsString, OsString)>) -> Self {
-        let set = all.filter(|(_, value)| !value.to_string_lossy().trim().is_empty());
-        Self(set.filter_map(|(name, value)| Some((name.into_string().ok()?, value))).collect())
+        let named = all.filter_map(|(name, value)| Some((name.into_string().ok()?, value)));
+        let set = named
+            .filter(|(name, value)| OF_SEEDS.contains(&name.as_str()) || !value.to_string_lossy().trim().is_empty());
+        Self(set.collect())
     }
 
     /// The variables of these options that are set.
@@ -199,6 +203,13 @@ mod tests {
 
     fn warnings(builder: &Builder) -> Vec<String> {
         builder.host.journal.after(0, 100).into_iter().map(|entry| entry.text).collect()
+    }
+
+    #[test]
+    fn a_blank_seed_is_not_the_same_as_none() {
+        let expect = ("SWIMRING_EXPECT", "3");
+        assert!(builder(&[IDENTITY, expect, ("SWIMRING_SEED", " ")]).unwrap().host.has_empty_seed);
+        assert!(!builder(&[IDENTITY, expect]).unwrap().host.has_empty_seed);
     }
 
     #[test]

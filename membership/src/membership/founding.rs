@@ -1,6 +1,7 @@
-//! When joiners that have met only each other may found a cluster, although their silent seeds could be one.
+//! When joiners that have met only each other may found a cluster, although their other seeds could be one.
 
 use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
 use core::net::SocketAddr;
 use core::time::Duration;
 
@@ -9,6 +10,9 @@ use crate::{Instant, Member, NodeId};
 
 /// How long joiners wait for silent seeds. A network policy or a route can take some seconds to admit a new machine.
 const SEEDS_AWAITED_FOR: Duration = Duration::from_secs(30);
+
+/// For how many attempts to join a refusal counts: about as long as silent seeds are awaited. A time would run out in a pause.
+const REFUSAL_COUNTS_FOR_ATTEMPTS: u32 = 10;
 
 /// Most silent seeds that a joiner remembers.
 const ONCE_SILENT_MAX: usize = 1_024;
@@ -37,6 +41,10 @@ pub(super) struct Founder {
     founded_without: BTreeSet<SocketAddr>,
     /// The seeds that were silent while this node joined. Discovery drops a member of their cluster while it restarts.
     once_silent: BTreeSet<SocketAddr>,
+    /// The attempt to join in which each seed has last refused this node.
+    refusals: BTreeMap<SocketAddr, u32>,
+    /// When the last member of a cluster stops waiting for its seeds.
+    continues_at: Option<Instant>,
 }
 
 impl Membership {
@@ -57,6 +65,38 @@ impl Membership {
     pub fn note_seed(&mut self, address: SocketAddr, node: NodeId) {
         self.joiner.founder.at_seeds.retain(|seed, _| self.joiner.seeds.contains(seed));
         self.joiner.founder.at_seeds.insert(address, node);
+    }
+
+    /// Notes that a seed has answered, and that one of the two does not accept the other as a node of its cluster.
+    pub fn note_refusing_seed(&mut self, address: SocketAddr) {
+        self.joiner.founder.refusals.retain(|seed, _| self.joiner.seeds.contains(seed));
+        self.joiner.founder.refusals.insert(address, self.joiner.attempts);
+    }
+
+    /// The seeds whose refusals keep this node from founding a cluster, however long it waits. Empty unless the node
+    /// [waits for seeds](Self::await_silent_seeds).
+    pub fn refusing_seeds(&self) -> Vec<SocketAddr> {
+        let Founder { waits_until, refusals, .. } = &self.joiner.founder;
+        if self.joiner.joined || waits_until.is_none() {
+            return Vec::new();
+        }
+        let is_member = |seed| self.roster.iter().any(|(_, member)| member.record.profile().gossip == seed);
+        let recent =
+            refusals.iter().filter(|(_, attempt)| self.joiner.attempts - **attempt <= REFUSAL_COUNTS_FOR_ATTEMPTS);
+        recent.map(|(seed, _)| *seed).filter(|seed| self.joiner.seeds.contains(seed) && !is_member(*seed)).collect()
+    }
+
+    /// Lets the last member of a cluster continue it without meeting another node. Call it repeatedly. The node first asks its
+    /// seeds, and waits 30 s for silent ones, because it may have been restored from a time before its cluster grew.
+    pub fn continue_alone_if_due(&mut self, now: Instant) {
+        if self.joiner.joined || self.me.stopped {
+            return;
+        }
+        let continues_at = *self.joiner.founder.continues_at.get_or_insert(now + SEEDS_AWAITED_FOR);
+        let has_asked = self.joiner.may_settle_for_joiners(now, &self.config);
+        if now >= continues_at || has_asked && self.seeds_without(|_| true).is_empty() {
+            self.on_joined(now);
+        }
     }
 
     /// What silent seeds mean for this node now.
@@ -122,6 +162,9 @@ impl Membership {
     /// Founds a cluster with the joiners that this node has met, unless it has to wait for seeds.
     pub(super) fn found_if_due(&mut self, now: Instant) {
         if self.joiner.joined || !self.joiner.may_settle_for_joiners(now, &self.config) {
+            return;
+        }
+        if !self.refusing_seeds().is_empty() {
             return;
         }
         let awaited = self.awaited_seeds();

@@ -33,7 +33,7 @@ pub(super) struct Joiner {
     pub(super) seeds: Vec<SocketAddr>,
     pub(super) joined: bool,
     pub(super) founder: Founder,
-    attempts: u32,
+    pub(super) attempts: u32,
     turn: usize,
     /// When a connection to a seed was made on which it has not answered yet.
     connected_at: BTreeMap<Peer, Instant>,

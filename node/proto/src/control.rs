@@ -23,6 +23,7 @@ use crate::reach::{Reach, ReachEvent, ReachMessage};
 
 mod detectors;
 mod ejecting;
+mod joining;
 mod reaching;
 mod voting;
 
@@ -57,6 +58,8 @@ pub struct Control {
     reach: Reach,
     ejection: Ejection,
     majority: Majority,
+    /// Whether its saved values name no other member.
+    has_saved_alone: bool,
     gate: Gate,
     rivals: Rivals,
     /// The reasons that the driver has found.
@@ -127,6 +130,7 @@ impl Control {
             reach: Reach::new(now),
             ejection: Ejection::default(),
             majority: Majority::new(Instance { node: me.id, life: process_id }, rng.fork(3)),
+            has_saved_alone: false,
             gate: Gate::default(),
             rivals: Rivals::default(),
             reported: Reasons::default(),
@@ -262,6 +266,7 @@ impl Control {
         self.membership.handle_timeout(now);
         self.peers.handle_timeout(now);
         self.majority.handle_timeout(now, &self.membership);
+        self.continue_if_last_member(now);
         self.ejection.handle_timeout(now, &self.membership);
         self.replace_silent_connections(now);
         while let Some((_, peer)) = self.to_dial.pop_due(now) {

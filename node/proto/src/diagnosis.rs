@@ -11,6 +11,7 @@ pub use self::work::shard_ranges;
 use crate::report::DataCounts;
 
 mod applications;
+mod capacity;
 mod certificates;
 mod deaths;
 mod effects;
@@ -71,8 +72,12 @@ pub struct Problem {
 
 /// Lists why a node is outside its cluster before the symptoms. Their usual advice would begin a second cluster, or give up values that are safe.
 fn put_first(found: &mut Vec<Problem>, cause: Problem, advice: &str) {
-    for symptom in found.iter_mut().filter(|found| matches!(&*found.kind, "no_majority" | "joining" | "dead" | "gaps"))
-    {
+    let is_symptom = |found: &Problem| match &*found.kind {
+        "no_majority" | "joining" | "dead" | "gaps" => true,
+        "awaiting_nodes" => found.members.is_empty(),
+        _ => false,
+    };
+    for symptom in found.iter_mut().filter(|found| is_symptom(found)) {
         symptom.advice = advice.into();
     }
     found.insert(0, cause);
@@ -107,6 +112,7 @@ impl Survey {
         found.extend(self.joining());
         found.extend(self.missing());
         found.extend(self.full_stores());
+        found.extend(self.lack_of_reserve());
         found.extend(self.presets());
         found.extend(self.draining());
         found.extend(self.moving_values());
@@ -124,6 +130,13 @@ impl Survey {
         found.extend(self.troubled_effects());
         found.extend(self.uneven_load());
         found.extend(self.mixed_releases());
+        if let Some(at) = found.iter().position(|found| found.kind == "seed_empty") {
+            let cause = found.remove(at);
+            put_first(&mut found, cause, "correct the seeds first");
+        }
+        if let Some(cause) = self.refusing_seeds() {
+            put_first(&mut found, cause, "correct the token or the seeds first");
+        }
         if let Some(cause) = self.outdated_token() {
             put_first(&mut found, cause, "replace the outdated token or certificate first");
         } else if self.is_alone_without_cluster()

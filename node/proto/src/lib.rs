@@ -38,6 +38,8 @@ pub mod inbound_call;
 pub mod jobs;
 #[doc(hidden)]
 pub mod leases;
+#[doc(hidden)]
+pub mod lingering;
 pub mod link;
 #[doc(hidden)]
 pub mod load;

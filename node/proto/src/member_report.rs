@@ -32,6 +32,12 @@ pub struct MemberReport {
     /// The silent seeds for which it waits before it founds a cluster.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub awaited_seeds: Vec<String>,
+    /// The seeds that refuse it, so that it founds no cluster.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub refusing_seeds: Vec<String>,
+    /// How many other members keep a copy of its values. `None`: it has no store, or runs 0.1.4 or earlier.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub copies: Option<u8>,
     /// The lost members, and the addresses of silent seeds, that may have values which no present one has. Empty: its store has no gap.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub gap_members: Vec<String>,

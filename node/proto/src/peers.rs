@@ -310,8 +310,11 @@ impl Peers {
     /// Whether a dial is made because there is no connection to its target. The dialler says so in
     /// [`Hello::replaces_connection`].
     pub fn replaces_connection(&self, dial: DialId) -> bool {
-        let target = self.dials.get(&dial).map(|dial| dial.target);
-        matches!(target, Some(Target::Peer(peer, _)) if self.connection(peer).is_none())
+        matches!(self.target_of(dial), Some(Target::Peer(peer, _)) if self.connection(peer).is_none())
+    }
+
+    pub(crate) fn target_of(&self, dial: DialId) -> Option<Target> {
+        self.dials.get(&dial).map(|dial| dial.target)
     }
 
     /// A dial succeeded: its hello was answered, and the answer was accepted.

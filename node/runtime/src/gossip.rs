@@ -349,13 +349,14 @@ impl Driver {
             Input::Dialled(dial, established) => self.on_dialled(dial, *established),
             Input::DialFailed(dial, problem) => {
                 self.dials.remove(&dial);
-                if problem.is_other_cluster() {
-                    self.control.report(now, Reason::OtherCluster, true);
-                }
                 if problem.is_about_a_ca() {
                     *self.met_other_ca_at.lock() = Some(now);
                 }
-                self.control.handle_dial_failed(now, dial, problem.explain());
+                if problem.is_other_cluster() {
+                    self.control.handle_dial_refused(now, dial, problem.explain());
+                } else {
+                    self.control.handle_dial_failed(now, dial, problem.explain());
+                }
             }
             Input::Oneself(dial) => {
                 self.dials.remove(&dial);
@@ -567,6 +568,8 @@ impl Driver {
             ControlEvent::Peers(PeersEvent::Failed { target, why, .. }) => self.warn_once(target, why),
             // All nodes may have the same list of seeds, which then includes this node.
             ControlEvent::Peers(PeersEvent::Oneself { .. }) if self.seeds.len() > 1 => {}
+            // Its own address only stands in for the empty seed.
+            ControlEvent::Peers(PeersEvent::Oneself { .. }) if *self.reason.lock() == Some(Reason::SeedEmpty) => {}
             ControlEvent::Peers(PeersEvent::Oneself { address }) => {
                 metrics::finding("seed_is_oneself");
                 if self.port.should_log(address, &"oneself") {

@@ -46,6 +46,7 @@ mod discovery;
 mod fan_out;
 mod fences;
 mod leaving;
+mod lingering;
 mod majority;
 mod offers;
 mod renewal;

@@ -190,11 +190,11 @@ impl Endpoint {
 
     async fn check(&self, wait: Duration) -> Result<ExitCode, Failure> {
         let began = Instant::now();
-        let reasons = loop {
-            let reasons = self.get::<Status>("/cluster").await.map(|(overview, _)| overview.restart_blockers);
+        let Status { restart_blockers: reasons, problems, .. } = loop {
+            let status = self.get::<Status>("/cluster").await.map(|(status, _)| status);
             // Errors are retried too, because a node that is being restarted does not answer for a moment.
-            if reasons.as_ref().is_ok_and(Vec::is_empty) || began.elapsed() >= wait {
-                break reasons?;
+            if status.as_ref().is_ok_and(|status| status.restart_blockers.is_empty()) || began.elapsed() >= wait {
+                break status?;
             }
             tokio::time::sleep(FOLLOW_EVERY).await;
         };
@@ -202,6 +202,10 @@ impl Endpoint {
             outln!("{}", serde_json::json!({ "may_restart": reasons.is_empty(), "reasons": reasons }));
         } else {
             show_restart_blockers(&reasons);
+            // It blocks no restart, because higher limits need one.
+            if let Some(problem) = problems.iter().find(|problem| problem.kind == "no_reserve") {
+                outln!("warning: {}", plain(&problem.text));
+            }
         }
         Ok(if reasons.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(PROBLEM_FOUND) })
     }

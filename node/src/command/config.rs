@@ -148,6 +148,9 @@ pub(super) fn check_file(path: &Path) -> Result<ExitCode, Failure> {
         return Err(Failure(WRONG_USAGE, format!("{}: {}", places["token"], invalid.problem)));
     }
     let file = path.display();
+    if args.options.has_empty_seed() {
+        errln!("swimring: the seed is set but empty, and --expect is above 1: the node would wait for another one");
+    }
     let seed_file = args.options.seed_file.clone();
     dry_run(args).map_err(|Failure(code, problem)| Failure(code, format!("a node would refuse {file}: {problem}")))?;
     // A node waits for this file, so it is no error.

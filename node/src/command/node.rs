@@ -52,6 +52,9 @@ use super::{EndSignals, Failure, INTERNAL_ERROR, PROBLEM_FOUND, REFUSED, WRONG_U
 const UPKEEP_EVERY: Duration = Duration::from_secs(5);
 /// How long each step of a shutdown may take: clients disconnect, the node leaves the cluster, the last responses are read.
 const GRACE: Duration = Duration::from_secs(5);
+/// How long the last node waits for a successor: so many times `--linger`, and at most the usual time that a new pod needs.
+const SUCCESSOR_WAIT_LINGERS: u32 = 3;
+const SUCCESSOR_WAIT_MAX: Duration = Duration::from_secs(30);
 /// How often a leaving node checks whether other nodes have its values.
 const HAND_OVER_POLL_EVERY: Duration = Duration::from_millis(20);
 /// How often a leaving node logs how many values are left.
@@ -156,7 +159,7 @@ async fn serve(
         () = end_signals.received(1) => return Ok(()),
     };
     let door = (listeners.has_front() || args.front.app.is_some()).then(|| front.start(&node));
-    if !args.options.has_seeds() && !args.options.dev {
+    if !args.options.has_seeds() && !args.options.has_empty_seed() && !args.options.dev {
         alone::warn_if_unintended(&EventLog::default(), args.options.expect, unused);
     }
     if let Some(host) = args.options.advertise.clone() {
@@ -251,21 +254,12 @@ async fn wait_for_failure(node: &Swimring) -> Failure {
 async fn leave(running: &RunningNode, args: &NodeArgs) -> Result<(), Failure> {
     let RunningNode { node, store, departure, servers } = running;
     departure.begun.cancel();
-    let lingering = async {
-        if let Some(door) = &servers.front {
-            door.dismiss_clients();
-        }
-        tokio::time::sleep(Duration::from_secs(args.options.linger)).await;
-        if let Some(door) = &servers.front {
-            front::drain(door, args.front.app.is_some()).await;
-        }
-    };
     tokio::select! {
         failure = wait_for_failure(node) => {
             node.close().await;
             return Err(failure);
         }
-        _ = async { tokio::join!(lingering, stop_work(node, args.front.drain)) } => {}
+        () = linger(running, args) => {}
     }
     let is_handed_over = hand_over(node, store).await;
     if !servers.close(GRACE).await {
@@ -285,6 +279,30 @@ async fn leave(running: &RunningNode, args: &NodeArgs) -> Result<(), Failure> {
         Some(problem) => Err(Failure(PROBLEM_FOUND, format!("the last changes are not saved: {problem}"))),
         None => Ok(()),
     }
+}
+
+/// Serves until clients, the application and the work no longer need this node.
+async fn linger(RunningNode { node, servers, .. }: &RunningNode, args: &NodeArgs) {
+    let linger = Duration::from_secs(args.options.linger);
+    let clients = async {
+        if let Some(door) = &servers.front {
+            door.dismiss_clients();
+        }
+        tokio::time::sleep(linger).await;
+        if let Some(door) = &servers.front {
+            front::drain(door, args.front.app.is_some()).await;
+        }
+    };
+    let serving = async {
+        tokio::join!(clients, stop_work(node, args.front.drain));
+    };
+    if linger.is_zero() {
+        return serving.await;
+    }
+    let may_get_successor = args.options.has_seeds() && args.options.expect > 1;
+    let patience =
+        if may_get_successor { SUCCESSOR_WAIT_MAX.min(linger * SUCCESSOR_WAIT_LINGERS) } else { Duration::ZERO };
+    Values::from(node.clone()).host().linger(serving, patience).await;
 }
 
 /// Lets the processes of `swimring run` end, while the node still serves them.

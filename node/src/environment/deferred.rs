@@ -33,7 +33,7 @@ impl Deferred {
 
     /// Resolves the address to advertise. Returns what follows it once the node runs.
     pub(crate) async fn prepare(self, host: &mut HostSettings) -> Result<Option<Follower>, StartError> {
-        if host.seeds.is_empty() && host.discover.is_none() && !host.is_for_development() {
+        if host.seeds.is_empty() && host.discover.is_none() && !host.has_empty_seed && !host.is_for_development() {
             alone::warn_if_unintended(&host.log, self.expect, &self.unused);
         }
         // `Builder::advertise` overrides the variables.

@@ -142,7 +142,9 @@ impl Wrapped {
         }
         let reason = host.calls().why_not_ready().filter(|reason| match reason {
             Reason::NameLost => true,
-            Reason::SeedsUnresolved | Reason::SeedsSilent | Reason::OtherCluster => host.uptime() >= PATIENCE,
+            Reason::SeedEmpty | Reason::SeedsUnresolved | Reason::SeedsSilent | Reason::OtherCluster => {
+                host.uptime() >= PATIENCE
+            }
             _ => false,
         });
         reason.map_or(Ok(()), |reason| Err(Problem::NotReady(reason.text())))

@@ -54,6 +54,16 @@ fn an_empty_environment_variable_counts_as_unset_for_every_option() {
 }
 
 #[test]
+fn a_node_with_an_empty_seed_that_expects_others_waits_until_one_arrives() {
+    let testbed = Testbed::new();
+    let a = start_with_variables(&testbed, "a", &[("SWIMRING_SEED", ""), ("SWIMRING_EXPECT", "2")]);
+    eventually("status says why", TIMEOUT, || a.ask(&["status", "--json"]).1.contains("seed_empty").then_some(()));
+    let b = testbed.start("b", &[&a]);
+    wait_for_agreement(&[&a, &b], 2);
+    eventually("it is ready", TIMEOUT, || (a.admin_get("/health")?["ready"] == true).then_some(()));
+}
+
+#[test]
 fn seeds_can_be_separated_by_commas_spaces_or_line_breaks() {
     let testbed = Testbed::new();
     let a = testbed.start("a", &[]);

@@ -216,6 +216,15 @@ fn a_leaving_node_ignores_the_first_signal_and_exits_on_the_second() {
 }
 
 #[test]
+fn the_last_node_logs_the_values_that_end_with_it() {
+    let testbed = Testbed::new();
+    let [a] = testbed.cluster(&[]);
+    assert_eq!(a.put("key", "value"), 204);
+    a.signal(Signal::TERM);
+    a.wait_for_log("values_dropped");
+}
+
+#[test]
 fn two_signals_in_quick_succession_count_as_one() {
     let testbed = Testbed::new();
     let [a, mut b] = testbed.cluster(&[]);

@@ -31,6 +31,7 @@ mod random_faults;
 mod reasons;
 mod repetition;
 mod roles;
+mod rollouts;
 mod router;
 mod saving;
 mod sharing;

@@ -34,7 +34,8 @@ impl Control {
             | Reason::Cordoned
             | Reason::DiskFails
             | Reason::Loading => is_reported,
-            Reason::OtherCluster | Reason::SeedsUnresolved => is_reported && self.seeks_seed(),
+            Reason::OtherCluster => is_reported && (self.seeks_seed() || !self.membership.refusing_seeds().is_empty()),
+            Reason::SeedEmpty | Reason::SeedsUnresolved => is_reported && self.seeks_seed(),
             Reason::AwaitsSeeds => {
                 !self.membership.is_joined() && matches!(self.membership.founding(), Founding::Awaits(_))
             }

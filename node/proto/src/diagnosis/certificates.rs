@@ -70,13 +70,13 @@ impl Survey {
                 "the token or certificate of {} has another CA than the other nodes: one side is outdated, or of another cluster",
                 names(&refused)
             );
-            problem(
-                Severity::Error,
-                "authority_outdated",
-                &refused,
-                text,
-                "give all nodes the cluster's newest token or ca.pem. `swimring certs show` tells the CAs of each",
-            )
+            // The newest token may be that of a new cluster. Restarting the seeds with it would lose their values.
+            let advice = if self.refusing_seeds().is_some() {
+                "give these nodes the token or ca.pem that the running cluster has now. `swimring certs show` tells the CAs of each"
+            } else {
+                "give all nodes the cluster's newest token or ca.pem. `swimring certs show` tells the CAs of each"
+            };
+            problem(Severity::Error, "authority_outdated", &refused, text, advice)
         })
     }
 

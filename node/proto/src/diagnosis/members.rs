@@ -29,6 +29,16 @@ impl Survey {
         self.dead.is_empty() && matches!(&*self.members, [only] if only.is_starting())
     }
 
+    pub(super) fn refusing_seeds(&self) -> Option<Problem> {
+        let refused = || self.reports().filter(|(_, report)| !report.refusing_seeds.is_empty());
+        let seeds = names(&refused().next()?.1.refusing_seeds);
+        let members = Vec::from_iter(refused().map(|(name, _)| name));
+        let text = format!("{} cannot join, and will begin no second cluster: refused by {seeds}", names(&members));
+        let advice = "keep the running nodes. Give the new ones the same token or CA and ring settings, and check the clocks. If such \
+                      an address now belongs to another cluster, remove it from the seeds";
+        Some(problem(Severity::Error, "seed_refuses", &members, text, advice))
+    }
+
     pub(super) fn joining(&self) -> Vec<Problem> {
         if let Some((_, report)) = self.reports().find(|(_, report)| !report.awaited_seeds.is_empty()) {
             let text = format!("the new nodes wait for silent seeds: {}", names(&report.awaited_seeds));
@@ -83,6 +93,9 @@ fn waits_for_its_cluster(member: &SurveyedMember) -> Problem {
     {
         // `why` ends with the closing parenthesis.
         text += &format!(" ({why}");
+    }
+    if member.report.majority.is_some_and(|majority| majority.has_majority && majority.voters == 1) {
+        return problem(Severity::Error, "joining", [name], text, "wait: the only voter continues alone within 30 s");
     }
     let advice = format!(
         "start the other members. If they run, correct --seed, the firewalls, the certificate or the token. If they are lost for good, \

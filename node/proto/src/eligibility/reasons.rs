@@ -72,8 +72,21 @@ reasons! {
         effect: Effect::Explains,
         forwards_calls: false,
         text: "no seed has let this node in yet: a seed is in another cluster, or a certificate was refused; give all \
-               nodes the same token or CA and the same ring settings, and check their clocks",
+               nodes the same token or CA and the same ring settings, and check their clocks, or remove that seed",
         diagnosis: Diagnosis::Elsewhere,
+    }
+    SeedEmpty {
+        code: "seed_empty",
+        effect: Effect::Explains,
+        forwards_calls: false,
+        text: "this node waits for another one, because its seed is set but empty and --expect is above 1: set --seed or \
+               SWIMRING_SEED to a member, or remove the empty setting to begin a new cluster",
+        diagnosis: Diagnosis::AtOnce(Wording {
+            kind: "seed_empty",
+            predicate: "waits for another node, because its seed is set but empty and --expect is above 1",
+            advice: "set --seed or SWIMRING_SEED to a member, and restart it. Only for the first node of a new cluster, \
+                     remove the empty setting",
+        }),
     }
     SeedsUnresolved {
         code: "seeds_unresolved",

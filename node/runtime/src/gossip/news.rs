@@ -57,6 +57,7 @@ impl Driver {
                     seeds,
                     "no seed has let this node in; trying again"
                 );
+                self.warn_of_refusing_seeds();
             }
             Event::Stalled { stall } if self.outlasts_pauses() => {
                 tracing::info!(stall_ms = stall.as_millis() as u64, "this process was paused, and continues")
@@ -82,6 +83,9 @@ impl Driver {
             }
             Event::Joined => {
                 match self.control.membership().roster().present_count() {
+                    0 | 1 if !self.seeds.is_empty() => {
+                        tracing::info!("this node continues alone, and keeps trying its seeds")
+                    }
                     0 | 1 => {
                         tracing::info!("began a new cluster, because this node has no seed and found no other member")
                     }
@@ -100,6 +104,20 @@ impl Driver {
                 }
             }
             other => tracing::debug!(event = ?other),
+        }
+    }
+
+    fn warn_of_refusing_seeds(&self) {
+        let seeds = address_list(&self.control.membership().refusing_seeds());
+        if !seeds.is_empty() && self.port.should_log_about(&"this node", &"refusing seeds") {
+            log_event!(
+                self.log,
+                ERROR,
+                event = "seed_refuses",
+                seeds,
+                "these seeds refuse this node, and it begins no second cluster beside them: give it their token or CA and ring \
+                 settings, or remove them from its seeds if they belong to another cluster"
+            );
         }
     }
 

@@ -40,6 +40,8 @@ pub(crate) enum ControlRequest {
     IsJoined(oneshot::Sender<bool>),
     /// Return the peers that cannot be connected to for gossip.
     Unreached(oneshot::Sender<Vec<Peer>>),
+    /// Return the seeds that keep this node from founding a cluster.
+    RefusingSeeds(oneshot::Sender<Vec<SocketAddr>>),
     /// Return the gossip connections.
     Connections(oneshot::Sender<Vec<Connection>>),
     Profile(Box<dyn FnOnce(&mut Profile) + Send>, oneshot::Sender<ProfileChanged>),
@@ -80,6 +82,7 @@ impl Driver {
             ControlRequest::Report(reason, holds) => self.control.report(now, reason, holds),
             ControlRequest::Publish(done) => self.publish_waiters.push(done),
             ControlRequest::Unreached(reply) => _ = reply.send(self.control.unreached(now).into_iter().collect()),
+            ControlRequest::RefusingSeeds(reply) => _ = reply.send(self.control.membership().refusing_seeds()),
             ControlRequest::Seeds(seeds) => {
                 self.control.command(now, |membership| membership.join(now, &seeds));
                 self.seeds = seeds;

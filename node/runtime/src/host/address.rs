@@ -11,7 +11,7 @@ use super::{Host, StartError};
 use crate::gossip::ControlRequest;
 use crate::log_event;
 use crate::telemetry::event_log::tell_user;
-use crate::transport::families::reaches;
+use crate::transport::families::{explain_seeds, reaches};
 use crate::transport::system::System;
 
 /// How often the node checks that the machine still has the advertised address.
@@ -68,6 +68,9 @@ async fn wait_for_route(system: &dyn System, seeds: &mut Seeds, remembered: &[So
 }
 
 fn why_no_route(seeds: &Seeds) -> String {
+    if let Some(mismatch) = explain_seeds(seeds.local(), &seeds.addresses()) {
+        return mismatch;
+    }
     match seeds.failure() {
         Some(failure) => failure,
         None if seeds.addresses().is_empty() => "their lookup has not ended".into(),

@@ -38,6 +38,14 @@ async fn find_members(node: Host, remembered: Vec<SocketAddr>) {
     node.ask(ControlRequest::Seeds(Vec::new())).await;
 }
 
+/// Lets a node with an empty seed wait like a seed that has started alone: for a member that it remembers, or a node that dials it.
+pub(super) async fn await_other_node(node: Host, mut remembered: Vec<SocketAddr>) {
+    log_event!(node.log(), WARN, "{}", Reason::SeedEmpty.text());
+    node.set_reason(Reason::SeedEmpty, true).await;
+    remembered.push(node.gossip_address());
+    node.ask(ControlRequest::Seeds(remembered)).await;
+}
+
 /// Looks up the seeds every 10 s for as long as the node runs, because the answers change.
 pub(super) async fn discover(node: Host, mut seeds: Seeds, remembered: Vec<SocketAddr>) {
     if !seeds.is_configured() {

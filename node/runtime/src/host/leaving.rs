@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::{OptionFuture, join3};
 use swimring_membership::Instant;
+use swimring_proto::lingering::Others;
 use swimring_proto::shutdown::{POLL_EVERY, Shutdown, ShutdownStep, Unfinished};
 use tokio::sync::oneshot;
 
@@ -76,6 +77,7 @@ impl Host {
                     unsaved_tasks = work.count_unsaved_tasks();
                     work.cut_off();
                     calls.stop_accepting();
+                    self.warn_of_dropped_values();
                 }
                 ShutdownStep::StopCalling => calls.leave(),
                 ShutdownStep::SayGoodbye => {
@@ -104,8 +106,27 @@ impl Host {
         Unfinished { own: cut_off.own + unsaved_tasks, ..cut_off }
     }
 
+    /// How many values this node has in memory only.
+    pub(super) fn count_unsaved_values(&self) -> usize {
+        self.keeper().and_then(Keeper::counts).filter(|data| data.saving.is_none()).map_or(0, |data| data.entries)
+    }
+
+    /// Each development cluster ends that way, and gets no warning.
+    fn warn_of_dropped_values(&self) {
+        let values = self.count_unsaved_values();
+        if values > 0 && !Others::of(&self.view()).own_keys() && self.0.registry.is_none() {
+            log_event!(
+                self.log(),
+                WARN,
+                event = "values_dropped",
+                values,
+                "no member is left to take this node's values, and they are lost; with --save, values outlast a stop of all nodes"
+            );
+        }
+    }
+
     /// Sends a request to the gossip thread, and waits for the answer until `deadline`.
-    async fn ask_by(&self, deadline: Instant, ask: impl FnOnce(oneshot::Sender<()>) -> ControlRequest) {
+    pub(super) async fn ask_by(&self, deadline: Instant, ask: impl FnOnce(oneshot::Sender<()>) -> ControlRequest) {
         let (done, answered) = oneshot::channel();
         let request = async {
             self.ask(ask(done)).await;

@@ -154,7 +154,9 @@ impl Host {
             basics: Some(report),
             ..MemberReport::default()
         };
-        if let Founding::Awaits(seeds) = view.founding() {
+        if reason == Some(Reason::OtherCluster) {
+            own.refusing_seeds = self.refusing_seeds().await;
+        } else if let Founding::Awaits(seeds) = view.founding() {
             own.awaited_seeds = seeds.iter().map(ToString::to_string).collect();
         }
         // A store outside the epochs cannot tell which values are missing.
@@ -167,6 +169,13 @@ impl Host {
         // The node that asks compares this with the middle of the time that it has waited.
         basics.clock_ms = began.midpoint(self.unix_ms()) + sabotage::clock_error_ms();
         own
+    }
+
+    /// Empty if the node has ended.
+    async fn refusing_seeds(&self) -> Vec<String> {
+        let (reply, seeds) = oneshot::channel();
+        self.ask(ControlRequest::RefusingSeeds(reply)).await;
+        seeds.await.unwrap_or_default().iter().map(ToString::to_string).collect()
     }
 
     fn load(&self, view: &View) -> Load {

@@ -19,7 +19,7 @@ use swimring_ring::{ARCS_LOG2_MAX, ARCS_LOG2_MIN, Hashing, KeyHasher, Placement}
 use super::address::{address_towards_seeds, follow_address};
 use super::departures::follow_departures;
 use super::development::follow_registry;
-use super::discovery::discover;
+use super::discovery::{await_other_node, discover};
 use super::renewal::{Renewal, keep_identity};
 use super::seeds::{Discover, Seeds};
 use super::{Host, Parts, StartError, report};
@@ -55,6 +55,8 @@ pub struct HostSettings {
     pub advertise_ports: Option<[u16; 2]>,
     pub seeds: Vec<String>,
     pub discover: Option<Discover>,
+    /// Whether the options have set the seeds to nothing, although they expect other members.
+    pub has_empty_seed: bool,
     pub zone: Option<String>,
     pub weight: u16,
     pub services_only: bool,
@@ -95,6 +97,7 @@ pub struct Prepared {
     calls_socket: Socket,
     withholds_keys: bool,
     has_saved_values: bool,
+    has_saved_alone: bool,
 }
 
 impl HostSettings {
@@ -114,6 +117,7 @@ impl HostSettings {
             advertise_ports: None,
             seeds: Vec::new(),
             discover: None,
+            has_empty_seed: false,
             zone: None,
             weight: 1,
             services_only: false,
@@ -191,6 +195,7 @@ impl HostSettings {
             calls_socket,
             withholds_keys: false,
             has_saved_values: false,
+            has_saved_alone: false,
         })
     }
 
@@ -290,6 +295,11 @@ impl Prepared {
         self.withholds_keys = true;
     }
 
+    /// The node's saved values name no other member, so it needs none to start.
+    pub fn note_saved_alone(&mut self) {
+        self.has_saved_alone = true;
+    }
+
     /// Adds a service of Swimring itself.
     pub fn add_service(&mut self, name: &str, service: Entry) {
         self.settings.services.insert(name.into(), service);
@@ -312,6 +322,7 @@ impl Prepared {
         let local = self.gossip_socket.local_addr();
         let remembered = self.state.members();
         let has_key_tasks = self.settings.has_key_tasks;
+        let has_empty_seed = self.settings.has_empty_seed && !self.seeds.is_configured();
         let entry = self.entry.take();
         let registry = entry.as_ref().map(|entry| entry.registry.clone());
         let (parts, seeds) = self.assemble(work.clone(), registry)?;
@@ -331,6 +342,7 @@ impl Prepared {
         }
         match entry {
             Some(entry) => tokio::spawn(follow_registry(host, entry)),
+            None if has_empty_seed => tokio::spawn(await_other_node(host, remembered)),
             None => tokio::spawn(discover(host, seeds, remembered)),
         };
         Ok(started)
@@ -353,6 +365,7 @@ impl Prepared {
             calls_socket,
             withholds_keys,
             has_saved_values,
+            has_saved_alone,
         } = self;
         let offers = settings.offers();
         let system = settings.system;
@@ -383,6 +396,10 @@ impl Prepared {
         }
         if settings.has_key_tasks {
             control.expect_tasks();
+        }
+        // A development node has to wait for an earlier one that is paused.
+        if has_saved_alone && registry.is_none() {
+            control.note_saved_alone();
         }
         control.withhold_keys(clock.now(), withholds_keys);
         // Saved values and voters say more exactly than seeds which members a node has to wait for.

@@ -76,6 +76,7 @@ impl NodeOptions {
             listen: self.listen,
             listen_calls: self.listen_calls,
             seeds: self.seed.concat(),
+            has_empty_seed: self.has_empty_seed(),
             zone: self.zone.clone(),
             weight: self.weight,
             ends_linearizability: self.end_linearizability,
@@ -119,7 +120,45 @@ impl NodeOptions {
         warnings
     }
 
+    /// Whether a template has probably lost the seeds. Such a node must not begin a cluster alone.
+    pub fn has_empty_seed(&self) -> bool {
+        self.mentions_seeds && !self.has_seeds() && self.expect > 1 && !self.dev
+    }
+
     pub fn has_seeds(&self) -> bool {
         !self.seed.concat().is_empty() || self.seed_file.is_some()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::options::given::Source;
+    use crate::options::meaning::Machine;
+
+    fn has_empty_seed(expect: &str, set: impl FnOnce(&mut Given)) -> bool {
+        let mut given = Given::defaults();
+        given.set("expect", Source::File, [expect]);
+        set(&mut given);
+        assert!(given.interpret(&Machine::simulated()).is_ok());
+        let Ok(options) = NodeOptions::parse(&given) else { panic!("an option is invalid") };
+        options.has_empty_seed()
+    }
+
+    #[test]
+    fn a_seed_is_empty_whichever_source_has_set_it_to_nothing() {
+        for text in ["", " \n", ",", "\"\""] {
+            assert!(has_empty_seed("3", |given| given.set("seed", Source::CommandLine, [text])), "{text:?}");
+            assert!(has_empty_seed("3", |given| given.set_variables(|row| (row.id == "seed").then(|| text.into()))));
+        }
+        assert!(has_empty_seed("3", |given| given.set("seed", Source::File, [""; 0])));
+        assert!(has_empty_seed("3", |given| given.set_variables(|row| (row.id == "seed_file").then(|| "".into()))));
+    }
+
+    #[test]
+    fn a_first_node_a_single_node_and_one_with_another_seed_have_no_empty_seed() {
+        assert!(!has_empty_seed("3", |given| given.set_variables(|_| None)));
+        assert!(!has_empty_seed("1", |given| given.set("seed", Source::CommandLine, [""])));
+        assert!(!has_empty_seed("3", |given| given.set("seed", Source::CommandLine, ["", "a:1"])));
     }
 }

@@ -29,6 +29,8 @@ pub struct Setting {
     pub row: &'static Row,
     pub source: Source,
     pub texts: Vec<OsString>,
+    /// Whether the user has set the option anywhere, even if to nothing.
+    pub(super) is_mentioned: bool,
 }
 
 pub struct InvalidValue {
@@ -41,7 +43,11 @@ pub struct InvalidValue {
 impl Given {
     pub fn defaults() -> Self {
         let texts = |row: &Row| row.default.iter().map(OsString::from).collect();
-        Self(ROWS.iter().map(|row| Setting { row, source: Source::Default, texts: texts(row) }).collect())
+        Self(
+            ROWS.iter()
+                .map(|row| Setting { row, source: Source::Default, texts: texts(row), is_mentioned: false })
+                .collect(),
+        )
     }
 
     /// Sets an option, unless a stronger source has set it.
@@ -49,16 +55,19 @@ impl Given {
         let setting = self.0.iter_mut().find(|setting| setting.row.id == id).expect("the table has this option");
         let row = setting.row;
         let texts: Vec<OsString> = texts.into_iter().flat_map(|text| split(row, text.as_ref())).collect();
+        setting.is_mentioned |= source != Source::Default;
         if source >= setting.source && !texts.is_empty() {
-            *setting = Setting { row, source, texts };
+            setting.source = source;
+            setting.texts = texts;
         }
     }
 
     /// Sets each option for which `read` finds a variable that is not blank.
     pub fn set_variables(&mut self, read: impl Fn(&Row) -> Option<OsString>) {
         for row in ROWS.iter() {
-            let text = read(row).filter(|text| !counts_as_unset(row, &text.to_string_lossy()));
-            self.set(row.id, Source::Variable, text);
+            let Some(text) = read(row) else { continue };
+            let is_set = !counts_as_unset(row, &text.to_string_lossy());
+            self.set(row.id, Source::Variable, is_set.then_some(text));
         }
     }
 

@@ -38,11 +38,13 @@ macro_rules! table {
 
         pub struct NodeOptions {
             $(pub $id: $type,)+
+            pub(super) mentions_seeds: bool,
         }
 
         impl NodeOptions {
             pub fn parse(given: &Given) -> Result<Self, InvalidValue> {
-                let mut options = Self { $($id: given.setting(stringify!($id)).$read($($parser)?)?,)+ };
+                let mentions_seeds = given.setting("seed").is_mentioned || given.setting("seed_file").is_mentioned;
+                let mut options = Self { $($id: given.setting(stringify!($id)).$read($($parser)?)?,)+ mentions_seeds };
                 if options.dev && !given.setting("listen").is_given() {
                     options.listen = ANY_PORT;
                 }

@@ -31,6 +31,16 @@ pub(crate) fn check(local: SocketAddr, address: SocketAddr) -> Result<(), Connec
     if reaches(local, address) { Ok(()) } else { Err(ConnectError::InvalidRemoteAddress(address)) }
 }
 
+/// Names the option to change if all seeds are of the other family.
+pub(crate) fn explain_seeds(local: SocketAddr, seeds: &[SocketAddr]) -> Option<String> {
+    let family = if seeds.first()?.is_ipv4() { "IPv4" } else { "IPv6" };
+    let both = SocketAddr::from((Ipv6Addr::UNSPECIFIED, local.port()));
+    let text = format!(
+        "the seeds have only {family} addresses, and this node listens on {local}: set --listen {both}, or SWIMRING_LISTEN={both}"
+    );
+    seeds.iter().all(|seed| !reaches(local, *seed)).then_some(text)
+}
+
 /// Explains to an operator why an address cannot be dialled.
 pub(crate) fn explain(problem: &ConnectError) -> String {
     match problem {
@@ -83,6 +93,14 @@ mod tests {
         let far = at("[fd00::2]:1");
         assert_eq!(seeds_to_ask(own, own, vec![own, other, far]), [own, other]);
         assert_eq!(seeds_to_ask(own, own, vec![own, far]), [own, far]);
+    }
+
+    #[test]
+    fn a_node_whose_seeds_are_all_ipv6_is_told_where_to_listen() {
+        let local = at("0.0.0.0:7946");
+        assert!(explain_seeds(local, &[at("[fd00::2]:1")]).unwrap().contains("--listen [::]:7946"));
+        assert_eq!(explain_seeds(local, &[at("[fd00::2]:1"), at("10.0.0.2:1")]), None);
+        assert_eq!(explain_seeds(local, &[]), None);
     }
 
     #[test]

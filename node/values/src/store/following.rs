@@ -166,6 +166,7 @@ impl Keeper for Store {
     }
 
     fn add_to(&self, report: &mut MemberReport) {
+        report.copies = self.with(Replica::status).map(|status| status.wanted_copies.max(self.copies()));
         report.gap_members = self.gap_members();
         if self.obeys_majority() {
             report.epochs = self.with(Replica::status).map(|status| EpochsReport {

@@ -51,6 +51,11 @@ pub(crate) struct Loaded {
 }
 
 impl Loaded {
+    /// Whether the files say that no other node's files are needed.
+    pub(crate) fn names_only(&self, name: &str) -> bool {
+        self.has_files() && self.series.iter().all(|series| series.saved().checkpoint.members == [name])
+    }
+
     pub(crate) fn has_files(&self) -> bool {
         !self.series.is_empty()
     }
