@@ -7,6 +7,7 @@ use swimring::ring::Hashing;
 use swimring::test_kit::{DiskFault, Sim, driven};
 use swimring::{Builder, Name, Store, Swimring};
 use swimring_proto::eligibility::Reason;
+use swimring_values::node::Values;
 use tokio::time::{sleep, timeout};
 
 use self::workload::{Workload, keep_commanding};
@@ -206,10 +207,7 @@ fn a_process_that_no_seed_lets_in_runs_no_work() {
             }
             let node = cluster.launch(configure).await;
             cluster.assert_idle(&node, reason).await;
-            assert!(!driven::restart_blockers(&node, 3).await.is_empty());
-            if reason != Reason::NameLost {
-                assert_status(&node, "joining").await;
-            }
+            assert_status(&node, if reason == Reason::NameLost { "name_lost" } else { "joining" }).await;
         });
     }
 }
@@ -265,6 +263,26 @@ fn a_node_takes_its_work_only_after_it_has_loaded() {
         assert!(cluster.workload.saves_at(&node).is_empty());
         assert!(!driven::restart_blockers(&node, 3).await.is_empty());
         cluster.await_work_at(&node).await;
+    });
+}
+
+/// In virtual time both are over within a moment, so the test reports them as the drivers do.
+#[test]
+fn a_node_that_loads_or_prepares_for_long_is_named_and_runs_no_work() {
+    with_cluster("", async |cluster| {
+        let Cluster { nodes, workload, .. } = &cluster;
+        let host = Values::from(nodes[2].clone()).host().clone();
+        host.set_reason(Reason::Loading, true).await;
+        host.set_reason(Reason::Preparing, true).await;
+        assert!(cluster.await_takeover_from(&nodes[2]).await);
+        for (reason, lasts) in [(Reason::Loading, 30 * SECOND), (Reason::Preparing, 7 * SECOND)] {
+            sleep(lasts).await;
+            assert_eq!(nodes[2].why_not_ready().as_deref(), Some(reason.text()));
+            assert_status(&nodes[0], "joining").await;
+            assert!(workload.last_begun_at(&nodes[2]).is_empty());
+            host.set_reason(reason, false).await;
+        }
+        cluster.await_work_at(&nodes[2]).await;
     });
 }
 

@@ -106,6 +106,15 @@ mod tests {
         }
     }
 
+    /// A full list takes too many nodes for the test kit.
+    #[test]
+    fn a_member_beyond_the_longest_list_is_named_and_not_taken_for_a_joiner() {
+        let problems = reporting("list_full", 1).problems();
+        let [only] = &*problems else { panic!("{problems:?}") };
+        assert_eq!(only.kind, "cannot_follow_epochs");
+        assert_eq!(only.members, ["a"]);
+    }
+
     #[test]
     fn members_whose_disks_all_fail_are_not_taken_for_a_new_cluster() {
         let kinds = Vec::from_iter(reporting("disk_fails", 3).problems().into_iter().map(|found| found.kind));

@@ -65,7 +65,11 @@ reasons! {
         effect: Effect::RevokesLease,
         forwards_calls: false,
         text: "another process has this node's name: give each node a name of its own",
-        diagnosis: Diagnosis::Elsewhere,
+        diagnosis: Diagnosis::AtOnce(Wording {
+            kind: "name_lost",
+            predicate: "takes no keys, because another process has its name",
+            advice: "stop this process, and start it under a name of its own",
+        }),
     }
     OtherCluster {
         code: "other_cluster",
