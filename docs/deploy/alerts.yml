@@ -161,12 +161,27 @@ groups:
           summary: "{{ $labels.instance }} has almost no room for more values. A full node refuses writes."
           runbook: "Add a node, or raise `--max-memory` or `--max-entries`. `swimring data` shows both."
 
+      - alert: SwimringFilesSetAside
+        expr: swimring_set_aside_bytes > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has set aside files that may have acknowledged writes which the cluster lacks."
+          runbook: "Run `swimring status`. It shows how to export their values. Then remove the files."
+
       - alert: SwimringValuesNotSaved
         expr: swimring_unsaved_seconds > 60
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} cannot save its values. A stop of all nodes could lose them."
           runbook: "Run `swimring status`. Free space or repair the disk; the node tries again by itself."
+
+      - alert: SwimringSlowDisk
+        expr: swimring_disk_write_seconds >= 0.75
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "The disk with the {{ $labels.directory }} of {{ $labels.instance }} is slow. Synced writes and failovers wait for it."
+          runbook: "Run `swimring status`, and give the node a faster disk. With `--save-sync`, `swimring cordon` moves its keys to the others until then."
 
       # The gauge is also 0 while an application starts or leaves. Raise `for` if that takes longer, as with a long `--drain`.
       - alert: SwimringAppIll

@@ -144,6 +144,18 @@ tests:
           - { labels: '{alertname="SwimringRedisCommandMissing", command="BLPOP"}', value: 1 }
       - { expr: 'ALERTS', eval_time: 100m }
 
+  - name: files that are set aside, until the operator removes them
+    interval: 1m
+    input_series:
+      - { series: 'swimring_set_aside_bytes{job="swimring", instance="a"}', values: "0 0 4096 4096 0 0" }
+    promql_expr_test:
+      - { expr: 'ALERTS', eval_time: 1m }
+      - expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
+        eval_time: 3m
+        exp_samples:
+          - { labels: '{alertname="SwimringFilesSetAside", instance="a"}', value: 1 }
+      - { expr: 'ALERTS', eval_time: 5m }
+
   - name: a disk that stays behind
     interval: 30s
     input_series:
@@ -156,6 +168,20 @@ tests:
         eval_time: 90s
         exp_samples:
           - { labels: '{alertname="SwimringValuesNotSaved", instance="b"}', value: 1 }
+      - { expr: 'ALERTS{alertstate="firing"}', eval_time: 6m }
+
+  - name: a disk that stays slow
+    interval: 30s
+    input_series:
+      # At a, the disk is slow for a minute. At b, it is slow for five minutes.
+      - { series: 'swimring_disk_write_seconds{job="swimring", instance="a", directory="state"}', values: "0 2 2 0x20" }
+      - { series: 'swimring_disk_write_seconds{job="swimring", instance="b", directory="values"}', values: "0.9x10 0x13" }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertstate="firing"}', eval_time: 1m }
+      - expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
+        eval_time: 3m
+        exp_samples:
+          - { labels: '{alertname="SwimringSlowDisk", instance="b"}', value: 1 }
       - { expr: 'ALERTS{alertstate="firing"}', eval_time: 6m }
 
   - name: an application that stays ill

@@ -29,6 +29,7 @@ mod network;
 mod reasons;
 mod releases;
 mod restart;
+mod slow_disks;
 mod survey;
 mod values;
 mod wording;
@@ -87,13 +88,16 @@ impl Survey {
     /// Everything that an operator should know, the most important first.
     pub fn problems(&self) -> Vec<Problem> {
         // Among problems of the same severity, this order decides.
-        let mut found = Vec::from_iter(self.lack_of_majority());
+        let mut found = Vec::from_iter(self.second_cluster().or_else(|| self.lack_of_majority()));
         found.extend(self.awaited_nodes());
         found.extend(self.deaths());
         found.extend(self.impairments());
         found.extend(self.unsaved_values());
+        found.extend(self.slow_disks());
         found.extend(self.silence());
         found.extend(self.unhealthy_applications());
+        found.extend(self.refused_resets());
+        found.extend(self.files_set_aside());
         found.extend(self.lost_values());
         found.extend(self.gaps());
         found.extend(self.lost_writes());

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use swimring_membership::Impairment;
 
+use crate::majority::RefusedVoters;
 use crate::report::Report;
 
 /// The report of one member. A new field needs a default, for the releases that lack it.
@@ -50,6 +51,9 @@ pub struct MemberReport {
     /// `None`: it does not obey the majority rule.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub majority: Option<MajorityReport>,
+    /// The last member in ten minutes whose voters it has refused.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub refused_voters: Option<RefusedVoters<String>>,
     /// `None`: it has no store, does not obey the majority rule, or runs 0.1.3 or earlier.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub epochs: Option<EpochsReport>,
@@ -59,6 +63,9 @@ pub struct MemberReport {
     /// `None`: it runs 0.1.2 or earlier.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub load: Option<Load>,
+    /// Its directories whose writes are slow.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub slow_disks: Vec<SlowDisk>,
     /// The owned work that it offers.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub work: Vec<WorkReport>,
@@ -258,6 +265,17 @@ pub struct LostWrites {
     pub count: u64,
     /// Seconds since the last one.
     pub ago_s: u64,
+}
+
+/// A directory on a slow disk.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SlowDisk {
+    /// `state` or `values`.
+    pub holds: String,
+    pub directory: String,
+    /// How long a write takes, with its syncs.
+    pub write_ms: u64,
 }
 
 /// How much memory a member may take, and how much it can.

@@ -42,6 +42,7 @@ use crate::publisher::{self, Behind, Publication, Published};
 use crate::state::State as StateDirectory;
 use crate::telemetry::event_log::EventLog;
 use crate::telemetry::metrics;
+use crate::telemetry::write_timer::WriteTimer;
 use crate::transport::endpoint::{DialError, Established, Port, TransportKeys, close, close_code};
 use crate::transport::handshake_limiter::HandshakePermit;
 use crate::transport::quic_config::DATAGRAM_BYTES_MAX;
@@ -110,6 +111,8 @@ pub(crate) struct Gossip {
     pub(crate) reason: PublishedReason,
     /// When a dial has last failed because of a CA.
     pub(crate) met_other_ca_at: Arc<Lock<Option<Instant>>>,
+    /// For the writes to the state directory.
+    pub(crate) write_timer: Arc<Lock<WriteTimer>>,
     /// When the application has cordoned the node, if it has.
     pub(crate) cordoned_since: Lock<Option<Instant>>,
 }
@@ -159,6 +162,7 @@ pub(crate) fn start(start: GossipStart) -> io::Result<(Gossip, ToDial)> {
         name_lost,
         reason: Arc::new(Lock::new(start.control.eligibility().reason())),
         met_other_ca_at: Arc::default(),
+        write_timer: Arc::clone(start.state.write_timer()),
         cordoned_since: Lock::default(),
     };
     let runtime = DriverRuntime::new(has_threads)?;
@@ -301,6 +305,7 @@ impl Driver {
         self.control.close();
         self.settle();
         close(self.port.take()).await;
+        self.state.close();
         // Dropped before the inbox closes: the application waits for that, and then everything must be stored.
         drop(self);
         drop(inputs);
@@ -315,6 +320,7 @@ impl Driver {
         if self.majority.is_some() && self.keeper.get().is_some() {
             metrics::observe_linearizability(self.control.majority().follows_epochs());
         }
+        metrics::observe_write_time("state", self.state.write_timer().lock().write_time(self.clock.now()));
         metrics::observe_impaired(membership.roster());
         metrics::observe_waiting(self.control.waiting().map(|(_, messages)| messages).sum());
         metrics::observe_connections(Class::Gossip, self.control.peers().len());

@@ -6,11 +6,8 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::mpsc::{SyncSender, sync_channel};
-use std::thread::JoinHandle;
 
 use serde::{Deserialize, Serialize};
 use swimring_membership::{Instant, NodeId, Peer};
@@ -18,16 +15,17 @@ use swimring_proto::control::Control;
 use swimring_proto::jobs;
 use swimring_proto::majority::Remembered;
 
-use crate::log_event;
+use self::writer::Writer;
+use crate::lock::Lock;
 use crate::telemetry::event_log::EventLog;
-use crate::telemetry::metrics;
+use crate::telemetry::write_timer::WriteTimer;
 use crate::transport::system::{StateDirectory, System};
+
+mod writer;
 
 /// How far the stored fence is ahead of the current one. A larger value means fewer writes, and a larger jump at a
 /// restart.
 const FENCE_LEAD: u64 = 1_000;
-/// Most versions of the state that wait for the writer, which writes only the last one.
-const VERSIONS_WAITING_MAX: usize = 16;
 /// Most contacts stored.
 const CONTACTS_MAX: usize = 256;
 /// The file in the directory.
@@ -38,8 +36,6 @@ pub(crate) struct State {
     stored: Stored,
     /// The fence that the last process stored.
     fence: u64,
-    /// The version with the latest votes, until it is on the disk.
-    unconfirmed_votes: Option<u64>,
     writer: Writer,
 }
 
@@ -64,9 +60,6 @@ struct Stored {
     /// The records of the cluster's jobs.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     jobs: Vec<jobs::Record>,
-    /// Counts the changes of the votes in this process.
-    #[serde(skip)]
-    version: u64,
 }
 
 /// A secret that `Debug` does not show.
@@ -93,7 +86,7 @@ pub(crate) enum Found {
 impl State {
     /// Opens the directory, or creates it, and raises the boot number for this process. If another process has it open,
     /// the error is [`WouldBlock`](io::ErrorKind::WouldBlock).
-    pub(crate) fn open(system: &dyn System, path: &Path, id: NodeId, log: EventLog) -> io::Result<(Self, Found)> {
+    pub(crate) fn open(system: &Arc<dyn System>, path: &Path, id: NodeId, log: EventLog) -> io::Result<(Self, Found)> {
         let directory = system.state(path)?;
         let (mut stored, found) = match directory.read(FILE) {
             Ok(bytes) => match serde_json::from_slice::<Stored>(&bytes) {
@@ -115,16 +108,8 @@ impl State {
         let fence = stored.fence;
         stored.fence = fence.saturating_add(FENCE_LEAD);
         write(directory.as_ref(), &stored)?;
-        let storing = Storing {
-            directory,
-            path: path.into(),
-            failed: Arc::default(),
-            written: Arc::default(),
-            is_failing: false,
-            log,
-        };
-        let writer = Writer::start(storing, system.has_threads())?;
-        Ok((Self { stored, fence, unconfirmed_votes: None, writer }, found))
+        let writer = Writer::start(Arc::clone(system), directory, path.into(), log)?;
+        Ok((Self { stored, fence, writer }, found))
     }
 
     /// Returns the boot number of this process.
@@ -208,105 +193,28 @@ impl State {
 
     pub(crate) fn store_votes(&mut self, votes: Remembered) {
         self.stored.votes = Some(votes);
-        self.stored.version += 1;
-        self.unconfirmed_votes = Some(self.stored.version);
         self.submit(true);
     }
 
-    /// Returns the latest votes once they are on the disk.
+    /// Returns the votes that have reached the disk since the last call. Later ones may still be on their way.
     pub(crate) fn poll_stored_votes(&mut self) -> Option<Remembered> {
-        self.unconfirmed_votes.take_if(|version| *version <= self.writer.written.load(Ordering::Acquire))?;
-        self.stored.votes.clone()
+        self.writer.poll_stored_votes()
     }
 
-    /// Passes the state to the writer if it is new, or if the last write failed.
+    pub(crate) fn write_timer(&self) -> &Arc<Lock<WriteTimer>> {
+        self.writer.timer()
+    }
+
+    /// Notes that the node ends gracefully.
+    pub(crate) fn close(&mut self) {
+        self.writer.close();
+    }
+
+    /// Passes the state to the writer if it is new, or to find out whether a failed or slow disk has recovered.
     fn submit(&mut self, is_new: bool) {
-        if self.writer.failed.swap(false, Ordering::Relaxed) || is_new {
-            self.writer.submit(&self.stored);
+        if is_new || self.writer.has_failed() || self.write_timer().lock().was_last_slow() {
+            self.writer.submit(self.stored.clone());
         }
-    }
-}
-
-/// Writes the state on a thread of its own, so that a slow disk does not delay probes.
-struct Writer {
-    latest: Option<SyncSender<Stored>>,
-    thread: Option<JoinHandle<()>>,
-    /// Replaces the thread if there can be none.
-    inline: Option<Storing>,
-    /// Whether the last write failed.
-    failed: Arc<AtomicBool>,
-    /// The version that was written last.
-    written: Arc<AtomicU64>,
-}
-
-impl Writer {
-    fn start(mut storing: Storing, has_threads: bool) -> io::Result<Self> {
-        let failed = Arc::clone(&storing.failed);
-        let written = Arc::clone(&storing.written);
-        if !has_threads {
-            return Ok(Self { latest: None, thread: None, inline: Some(storing), failed, written });
-        }
-        let (latest, waiting) = sync_channel::<Stored>(VERSIONS_WAITING_MAX);
-        let run = move || {
-            while let Ok(first) = waiting.recv() {
-                storing.store(&waiting.try_iter().last().unwrap_or(first));
-            }
-        };
-        let thread = std::thread::Builder::new().name("swimring-state".into()).spawn(run)?;
-        Ok(Self { latest: Some(latest), thread: Some(thread), inline: None, failed, written })
-    }
-
-    fn submit(&mut self, stored: &Stored) {
-        if let Some(inline) = &mut self.inline {
-            inline.store(stored);
-        }
-        if self.latest.as_ref().is_some_and(|latest| latest.try_send(stored.clone()).is_err()) {
-            // The disk is slow. The next version contains everything.
-            self.failed.store(true, Ordering::Relaxed);
-        }
-    }
-}
-
-impl Drop for Writer {
-    fn drop(&mut self) {
-        self.latest = None;
-        if let Some(thread) = self.thread.take() {
-            let _ = thread.join();
-        }
-    }
-}
-
-/// Stores the state, and logs when that begins to fail and when it works again.
-struct Storing {
-    directory: Box<dyn StateDirectory>,
-    path: PathBuf,
-    failed: Arc<AtomicBool>,
-    written: Arc<AtomicU64>,
-    is_failing: bool,
-    log: EventLog,
-}
-
-impl Storing {
-    fn store(&mut self, stored: &Stored) {
-        let path = self.path.display();
-        let was_failing = self.is_failing;
-        self.is_failing = match write(self.directory.as_ref(), stored) {
-            Ok(()) => {
-                self.written.store(stored.version, Ordering::Release);
-                if was_failing {
-                    log_event!(self.log, INFO, event = "state_stored", %path, "the node's state can be stored again");
-                }
-                false
-            }
-            Err(problem) => {
-                self.failed.store(true, Ordering::Relaxed);
-                metrics::finding("state_not_stored");
-                if !was_failing {
-                    log_event!(self.log, ERROR, event = "state_not_stored", %path, %problem, "the node's state cannot be stored; trying again");
-                }
-                true
-            }
-        };
     }
 }
 
@@ -317,6 +225,7 @@ fn write(directory: &dyn StateDirectory, stored: &Stored) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use std::fs;
+    use std::path::PathBuf;
 
     use super::*;
     use crate::transport::atomic_file::replace;
@@ -330,7 +239,8 @@ mod tests {
     }
 
     fn open(directory: &Path, id: NodeId) -> io::Result<(State, Found)> {
-        State::open(&OperatingSystem, directory, id, EventLog::default())
+        let system: Arc<dyn System> = Arc::new(OperatingSystem);
+        State::open(&system, directory, id, EventLog::default())
     }
 
     const ID: NodeId = NodeId::from_u128(7);
@@ -431,7 +341,7 @@ mod tests {
         fs::remove_file(&path).unwrap();
         fs::create_dir(&path).unwrap();
         state.store_boot(7);
-        while !state.writer.failed.load(Ordering::Relaxed) {
+        while !state.writer.has_failed() {
             std::thread::yield_now();
         }
         fs::remove_dir(&path).unwrap();

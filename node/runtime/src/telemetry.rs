@@ -8,3 +8,4 @@ pub mod labels;
 pub mod log_dedup;
 pub mod metrics;
 pub mod trace;
+pub mod write_timer;

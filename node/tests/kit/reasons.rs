@@ -106,6 +106,22 @@ fn a_node_with_a_full_disk_saves_its_work_before_others_begin_it() {
 }
 
 #[test]
+fn status_names_both_directories_of_a_slow_disk_until_it_is_quick_again() {
+    with_cluster(SYNCED, async |Cluster { sim, nodes, .. }| {
+        let slow_disk = async || driven::problems(&nodes[0]).await.into_iter().find(|found| found.kind == "slow_disk");
+        sim.slow_disk(2, SECOND);
+        sim.kill(1).await;
+        sleep(15 * SECOND).await;
+        let found = slow_disk().await.unwrap();
+        assert_eq!(found.members, ["n2"]);
+        assert!(found.text.contains("/state") && found.text.contains("/values"), "{found:?}");
+        sim.slow_disk(2, Duration::ZERO);
+        sleep(12 * SECOND).await;
+        assert_eq!(slow_disk().await, None);
+    });
+}
+
+#[test]
 fn a_node_with_a_silent_store_saves_its_work_before_others_begin_it() {
     with_cluster(MAJORITY, async |cluster| {
         let Cluster { sim, nodes, workload } = &cluster;

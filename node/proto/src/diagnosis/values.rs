@@ -3,9 +3,6 @@
 use super::{NEARLY_FULL, Problem, Severity, Survey, duration, names, problem};
 use crate::report::{DataCounts, Report, SavingReport};
 
-/// A disk that has not taken a change after this many seconds is slow.
-const SLOW_DISK_S: u64 = 2;
-
 impl Survey {
     pub(super) fn data(&self) -> impl Iterator<Item = &DataCounts> {
         self.basics().filter_map(|(_, report)| report.data.as_ref())
@@ -15,7 +12,7 @@ impl Survey {
         self.data().any(|data| data.entries > 0)
     }
 
-    fn saving(&self) -> impl Iterator<Item = (&str, &SavingReport)> {
+    pub(super) fn saving(&self) -> impl Iterator<Item = (&str, &SavingReport)> {
         self.basics().filter_map(|(name, report)| Some((name, report.data.as_ref()?.saving.as_ref()?)))
     }
 
@@ -27,12 +24,17 @@ impl Survey {
             return Vec::new();
         };
         let (text, advice) = match &*waiting.awaited {
+            [] if self.has_lost_majority() || self.has_values() => return Vec::new(),
             [] => (
                 format!(
                     "no values are served yet: no node has saved values, and --expect asks for {} more",
                     waiting.awaited_members
                 ),
                 "start the other nodes, or begin without them with `swimring data resume`",
+            ),
+            nodes if self.has_lost_majority() => (
+                format!("no values are served yet: the cluster waits for the saved values of {}", names(nodes)),
+                "start these nodes on their volumes; the cluster needs its majority first",
             ),
             nodes => (
                 format!("no values are served yet: the cluster waits for the saved values of {}", names(nodes)),
@@ -44,7 +46,7 @@ impl Survey {
         vec![problem(Severity::Error, "awaiting_nodes", &waiting.awaited, text, advice)]
     }
 
-    /// Disks that fail or are slow, files that were damaged, and nodes that save nothing while others do.
+    /// Disks that fail, files that were damaged, and nodes that save nothing while others do.
     pub(super) fn unsaved_values(&self) -> Vec<Problem> {
         let mut found = Vec::new();
         for (name, saving) in self.saving() {
@@ -57,15 +59,6 @@ impl Survey {
                 let text = format!("{name} has not saved its values for {behind}, and {meanwhile} ({why})");
                 let advice = "free space, or repair the disk or its rights; the node tries again by itself. Until then, do not stop all nodes";
                 found.push(problem(Severity::Error, "not_saved", [name], text, advice));
-            } else if saving.unsaved_for_s >= SLOW_DISK_S {
-                let text = format!("the disk of {name} is slow: changes have waited {behind} for it");
-                found.push(problem(
-                    Severity::Warning,
-                    "slow_disk",
-                    [name],
-                    text,
-                    "give it a faster disk; a power cut now loses more than a second",
-                ));
             }
             if saving.damaged_bytes > 0 {
                 let text = format!(

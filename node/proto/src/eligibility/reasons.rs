@@ -201,7 +201,7 @@ reasons! {
         diagnosis: Diagnosis::AtOnce(Wording {
             kind: "not_saved",
             predicate: "has given up its keys, because its disk fails or hangs",
-            advice: "free space, or repair the disk; the node takes keys again once it has saved all its values",
+            advice: "free space, or repair the disk; the node takes keys again once it saves all its values in time",
         }),
     }
     SilentStore {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use swimring_membership::Instant;
 
-use super::paxos::Proposal;
+use super::paxos::{Proposal, Vote};
 use super::{Electorate, LEASE, Majority, RETRY_AFTER};
 
 /// The shortest pause between the leader's polls: so long for each voter, and at least the minimum.
@@ -20,6 +20,12 @@ const WATCHES_FOR: Duration = Duration::from_millis(200);
 /// How long the other nodes leave a change to the leader: so long, and a little more for each member.
 const PATIENCE: Duration = Duration::from_millis(700);
 const PATIENCE_PER_MEMBER: Duration = Duration::from_millis(100);
+
+/// How long a proposer waits after it has met a higher ballot, at most. Otherwise two would outbid each other for ever.
+const BACKOFF: Duration = Duration::from_millis(600);
+/// After so many defeats in a row, each further one doubles that time, until the rival's votes reach even slow disks.
+const QUICK_DEFEATS: u32 = 3;
+const DOUBLINGS_MAX: u32 = 8;
 
 /// How long a list waits for each further member that is joining. An epoch costs all stores CPU time.
 const WAIT_PER_JOINER: Duration = Duration::from_millis(100);
@@ -47,6 +53,8 @@ pub(super) struct Pace {
     /// Since when this node has wanted another list.
     wanted_since: Option<Instant>,
     is_still_wanted: bool,
+    /// How often it has been outbid since then.
+    defeats: u32,
 }
 
 impl Pace {
@@ -70,16 +78,27 @@ impl Pace {
         self.is_still_wanted = true;
     }
 
+    /// Returns the longest pause before the next proposal.
+    pub(super) fn note_outbid(&mut self) -> Duration {
+        self.defeats = self.defeats.saturating_add(1);
+        BACKOFF * 2_u32.pow(self.defeats.saturating_sub(QUICK_DEFEATS).min(DOUBLINGS_MAX))
+    }
+
     /// A wish ends only if no answer to a whole poll has renewed it.
     pub(super) fn begin_poll(&mut self) {
         if !std::mem::take(&mut self.is_still_wanted) {
-            self.wanted_since = None;
+            self.end_wish();
         }
     }
 
     pub(super) fn note_chosen(&mut self, now: Instant) {
         self.stir(now);
+        self.end_wish();
+    }
+
+    fn end_wish(&mut self) {
         self.wanted_since = None;
+        self.defeats = 0;
     }
 }
 
@@ -126,10 +145,14 @@ impl Majority {
     pub(super) fn has_turn(&self, now: Instant, view: &impl Electorate) -> bool {
         // Without epochs, the oldest voter may not obey the rule, and never propose.
         let has_leader = self.state.lists.is_some() || self.state.voters.is_none();
+        if !has_leader {
+            let has_rival = self.state.vote != Vote::default() && now < self.pace.proposed_by_other_at + PATIENCE;
+            return !has_rival;
+        }
         let since = self.pace.wanted_since.unwrap_or(now);
         let joiners = if self.state.lists.is_some() { view.count_joiners().saturating_sub(1) } else { 0 };
         let awaits_joiners = now < since + (WAIT_PER_JOINER * joiners as u32).min(WAIT_FOR_JOINERS_MAX);
-        !has_leader || !awaits_joiners && (self.leads(view) || now >= self.turn_at(since, view))
+        !awaits_joiners && (self.leads(view) || now >= self.turn_at(since, view))
     }
 
     /// When epochs need the next poll.

@@ -7,6 +7,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use swimring_membership::{Instant, NodeId};
 
+use super::message::Status;
 use super::voters::{VOTERS_MAX, Voter, Voters};
 use super::{Electorate, LastAnswer, Majority};
 use crate::epochs::Lists;
@@ -16,12 +17,15 @@ pub(super) const VOTERS_ENOUGH: usize = 3;
 /// How long the third voter keeps its vote while it is absent. A restart then changes nothing, and a second crash is over when either
 /// node returns.
 const ABSENT_FOR_MAX: Duration = Duration::from_secs(120);
-/// A proposal that takes longer lacks a quorum.
-const PROPOSAL_TAKES_MAX: Duration = Duration::from_secs(3);
+/// How long a proposal lasts without a quorum.
+const PROPOSAL_LASTS: Duration = Duration::from_secs(3);
 /// How long the proposer waits then.
 const PAUSE_WITHOUT_QUORUM: Duration = Duration::from_secs(1);
-/// How long a proposer waits after it has met a higher ballot, at most. Otherwise two would outbid each other for ever.
-const BACKOFF_MAX: Duration = Duration::from_millis(600);
+/// While a quorum answers, a proposal has at least this time left. The votes are on their way to the disks, and a new
+/// ballot would only wait for them again.
+const PROPOSAL_EXTENDED_BY: Duration = Duration::from_secs(1);
+/// How often the members that have accepted get the request again, so that they leave the rest to its proposer.
+const REMINDS_EVERY: Duration = Duration::from_millis(400);
 
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Ballot {
@@ -79,11 +83,13 @@ pub(super) struct Proposal {
     rider: Option<Rider>,
     /// Until then, this node makes no other proposal.
     ends: Instant,
+    /// See [`REMINDS_EVERY`].
+    reminded_at: Instant,
 }
 
 impl Proposal {
     fn failed(ends: Instant) -> Self {
-        Self { request: None, rider: None, ends }
+        Self { request: None, rider: None, ends, reminded_at: Instant::ORIGIN }
     }
 
     pub(super) fn rider(&self) -> Option<Rider> {
@@ -118,11 +124,16 @@ impl Majority {
         if self.proposal.take_if(|proposal| proposal.ends <= now).is_some_and(|ended| ended.is_active()) {
             self.proposal = Some(Proposal::failed(now + PAUSE_WITHOUT_QUORUM));
         }
-        self.proposal.as_ref()?.request.clone()
+        let proposal = self.proposal.as_mut()?;
+        if now >= proposal.reminded_at + REMINDS_EVERY {
+            proposal.reminded_at = now;
+        }
+        proposal.request.clone()
     }
 
     /// Begins a proposal if voters or owners should change, or takes its next step.
     pub(super) fn advance_proposal(&mut self, now: Instant, view: &impl Electorate) {
+        self.extend_proposal(now, view);
         let highest = self.votes().map(|vote| vote.promised).fold(self.state.vote.promised, Ballot::max);
         let Some(proposal) = &self.proposal else { return self.propose_if_wanted(now, view, highest) };
         let ends = proposal.ends;
@@ -148,7 +159,8 @@ impl Majority {
                 self.is_urgent = true;
             }
             Some(Request::Prepare(ballot) | Request::Accept(ballot, _)) if highest > ballot => {
-                self.proposal = Some(Proposal::failed(now + self.rng.span(BACKOFF_MAX / 3, BACKOFF_MAX)));
+                let backoff = self.pace.note_outbid();
+                self.proposal = Some(Proposal::failed(now + self.rng.span(backoff / 3, backoff)));
             }
             Some(Request::Prepare(ballot))
                 if have_voted(&|vote| vote.promised == ballot) && !self.awaits_full_stop(now, view) =>
@@ -162,27 +174,47 @@ impl Majority {
                     request: Some(Request::Accept(ballot, members)),
                     rider: Some(rider),
                     ends,
+                    reminded_at: now,
                 });
             }
             _ => {}
         }
     }
 
-    fn propose_if_wanted(&mut self, now: Instant, view: &impl Electorate, highest: Ballot) {
-        let may_propose = match &self.state.voters {
+    fn extend_proposal(&mut self, now: Instant, view: &impl Electorate) {
+        let ends = now + PROPOSAL_EXTENDED_BY;
+        let ends_soon = self.proposal.as_ref().is_some_and(|proposal| proposal.is_active() && proposal.ends < ends);
+        if ends_soon
+            && self.may_propose(now, view)
+            && let Some(proposal) = &mut self.proposal
+        {
+            proposal.ends = ends;
+        }
+    }
+
+    fn may_propose(&self, now: Instant, view: &impl Electorate) -> bool {
+        match &self.state.voters {
             // A node that has its lease from another one may reach no quorum itself, and would only outbid those that do.
             Some(voters) => self.has_lease(now) && self.is_quorum(&voters.members, |_| true),
             None => self.may_found(view),
-        };
-        let is_wanted = may_propose && (self.highest_accepted(|_| true).is_some() || self.wanted(now, view).is_some());
+        }
+    }
+
+    fn propose_if_wanted(&mut self, now: Instant, view: &impl Electorate, highest: Ballot) {
+        let is_wanted = self.may_propose(now, view)
+            && (self.highest_accepted(|_| true).is_some() || self.wanted(now, view).is_some());
         if !is_wanted {
             return;
         }
         self.pace.note_wanted(now);
         if self.has_turn(now, view) {
             let ballot = Ballot { round: highest.round.saturating_add(1), proposal: self.rng.next_u64() };
-            self.proposal =
-                Some(Proposal { request: Some(Request::Prepare(ballot)), rider: None, ends: now + PROPOSAL_TAKES_MAX });
+            self.proposal = Some(Proposal {
+                request: Some(Request::Prepare(ballot)),
+                rider: None,
+                ends: now + PROPOSAL_LASTS,
+                reminded_at: now,
+            });
             self.pace.stir(now);
         }
     }
@@ -216,8 +248,11 @@ impl Majority {
         Some((members, rider))
     }
 
-    /// Whether a member is known to have stored its vote on a request. An `Accept` is too long to repeat without need.
-    pub(super) fn has_accepted(&self, node: NodeId, request: Option<&Request>) -> bool {
+    /// Whether a member has stored its vote on a request, and needs no reminder. An `Accept` is too long for each poll.
+    pub(super) fn may_omit_request(&self, node: NodeId, request: Option<&Request>) -> bool {
+        if self.proposal.as_ref().is_some_and(|proposal| proposal.reminded_at == self.polled_at) {
+            return false;
+        }
         let accepted = self.heard.get(&node).and_then(|heard| self.vote_of(heard)?.accepted.as_ref());
         matches!((request, accepted), (Some(Request::Accept(ballot, _)), Some((accepted, _))) if accepted == ballot)
     }
@@ -233,7 +268,8 @@ impl Majority {
         };
         let mut wanted: Vec<Voter> = members.iter().filter(stays).copied().collect();
         let staying = wanted.len();
-        let answered = self.recent_answers(now).filter(|(_, status)| !status.is_leaving).map(|(voter, _)| voter);
+        let wants_vote = |status: &Status| !status.is_leaving && !self.is_of_other_founding(status);
+        let answered = self.recent_answers(now).filter(|(_, status)| wants_vote(status)).map(|(voter, _)| voter);
         wanted.extend(answered.filter(|voter| is_eligible(voter) && !members.contains(voter)));
         wanted.truncate(VOTERS_MAX);
 

@@ -90,6 +90,8 @@ struct Node {
     disk: Option<Remembered>,
     /// What is on its way to the disk.
     writing: Option<Remembered>,
+    write_takes: Duration,
+    written_at: Instant,
     /// Only nodes on the same side reach each other.
     side: usize,
 }
@@ -145,6 +147,8 @@ impl Cluster {
                 view: View(BTreeSet::new(), id(number)),
                 disk: None,
                 writing: None,
+                write_takes: Duration::ZERO,
+                written_at: now,
                 side: 0,
             });
         }
@@ -209,12 +213,17 @@ impl Cluster {
 
     fn step(&mut self, number: usize) {
         let node = &mut self.nodes[number];
-        if let Some(written) = node.writing.take_if(|_| !self.rng.chance(self.fault_rate)) {
+        if let Some(written) =
+            node.writing.take_if(|_| node.written_at <= self.now && !self.rng.chance(self.fault_rate))
+        {
             node.disk = Some(written.clone());
             node.rule.handle_stored(written);
         }
         node.rule.handle_timeout(self.now, &node.view);
-        node.writing = node.rule.poll_unstored().or(node.writing.take());
+        if node.writing.is_none() {
+            node.writing = node.rule.poll_unstored();
+            node.written_at = self.now + node.write_takes;
+        }
         while let Some((to, message)) = node.rule.poll_transmit() {
             self.in_flight.push(Packet { from: number, to: to.to_u128() as usize, message });
         }
@@ -291,6 +300,37 @@ fn at_most_one_side_has_a_majority_in_five_thousand_schedules() {
     for seed in crate::testing::new_seeds(5_000) {
         run_schedule(seed);
     }
+}
+
+/// Five voters, of which the youngest two are gone. Returns the others too, the oldest first.
+fn three_left_with_writes_of(seconds: [u64; 3]) -> (Cluster, [usize; 3]) {
+    let mut cluster = Cluster::start(5, 0);
+    let voters = Vec::from_iter(cluster.nodes[0].rule.voters().map(|node| node.to_u128() as usize));
+    let left = [voters[0], voters[1], voters[2]];
+    for (number, seconds) in left.into_iter().zip(seconds) {
+        cluster.nodes[number].write_takes = Duration::from_secs(seconds);
+        cluster.nodes[number].side = 1;
+    }
+    cluster.notice_sides();
+    (cluster, left)
+}
+
+#[test]
+fn an_election_takes_two_writes_of_the_slowest_disk_that_it_needs() {
+    for seconds in [[0, 0, 2], [6, 0, 0], [0, 30, 0], [10, 10, 10]] {
+        let (mut cluster, [leader, ..]) = three_left_with_writes_of(seconds);
+        cluster.run(LEASE + 2 * Duration::from_secs(seconds.into_iter().max().unwrap()));
+        assert_eq!(cluster.count_voters(leader), 3, "{seconds:?}");
+    }
+}
+
+#[test]
+fn a_duel_of_two_leaders_ends_although_disks_are_slow() {
+    let (mut cluster, [leader, rival, _]) = three_left_with_writes_of([0, 0, 5]);
+    let before = cluster.chosen.len();
+    cluster.nodes[rival].rule.store.silent = Some(id(leader));
+    cluster.run(Duration::from_secs(120));
+    assert!(cluster.chosen.len() > before);
 }
 
 #[test]

@@ -145,6 +145,7 @@ impl Host {
             release: Some(RELEASE.into()),
             reason: reason.map(|reason| reason.code().into()),
             majority: self.majority_report(),
+            refused_voters: self.refused_voters(&view),
             memory: report.data.as_ref().and_then(|data| self.memory(data)),
             work: self.work().reports().await,
             live: self.work().live_reports(),
@@ -158,6 +159,11 @@ impl Host {
             own.refusing_seeds = self.refusing_seeds().await;
         } else if let Founding::Awaits(seeds) = view.founding() {
             own.awaited_seeds = seeds.iter().map(ToString::to_string).collect();
+        }
+        // Only votes wait for the state directory.
+        if own.majority.is_some() {
+            let timer = *self.0.gossip.write_timer.lock();
+            own.slow_disks.extend(timer.report(self.clock().now(), "state", self.state_directory()));
         }
         // A store outside the epochs cannot tell which values are missing.
         if let Some(keeper) = self.keeper().filter(|_| !reason.is_some_and(Reason::protects_epochs)) {

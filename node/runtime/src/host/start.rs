@@ -96,6 +96,7 @@ pub struct Prepared {
     gossip_socket: Socket,
     calls_socket: Socket,
     withholds_keys: bool,
+    has_files: bool,
     has_saved_values: bool,
     has_saved_alone: bool,
 }
@@ -170,7 +171,7 @@ impl HostSettings {
             self.log.clone(),
         );
         let state_directory = self.state_directory(&identity)?;
-        let opened = open_state(self.system.as_ref(), &state_directory, identity.id(), &self.log).await;
+        let opened = open_state(&self.system, &state_directory, identity.id(), &self.log).await;
         let state = opened.map_err(|problem| self.explain_state_error(problem, &identity))?;
         let routed = self.routed_address(&mut seeds, &state.members()).await?;
         let gossip_address = self.advertised(gossip_socket.local_addr(), gossip_port, routed);
@@ -194,6 +195,7 @@ impl HostSettings {
             gossip_socket,
             calls_socket,
             withholds_keys: false,
+            has_files: false,
             has_saved_values: false,
             has_saved_alone: false,
         })
@@ -290,9 +292,14 @@ impl Prepared {
     }
 
     /// Makes the node take no keys until it has loaded its values, and says so with [`Host::set_reason`].
-    pub fn withhold_keys(&mut self, has_saved_values: bool) {
-        self.has_saved_values = has_saved_values;
+    pub fn withhold_keys(&mut self, has_files: bool) {
+        self.has_files = has_files;
         self.withholds_keys = true;
+    }
+
+    /// The node's files have values, so its voters must not give way to those of an empty cluster.
+    pub fn note_saved_values(&mut self) {
+        self.has_saved_values = true;
     }
 
     /// The node's saved values name no other member, so it needs none to start.
@@ -364,6 +371,7 @@ impl Prepared {
             gossip_socket,
             calls_socket,
             withholds_keys,
+            has_files,
             has_saved_values,
             has_saved_alone,
         } = self;
@@ -402,8 +410,11 @@ impl Prepared {
             control.note_saved_alone();
         }
         control.withhold_keys(clock.now(), withholds_keys);
+        if withholds_keys {
+            control.command_majority(clock.now(), |majority| majority.note_saving(has_saved_values));
+        }
         // Saved values and voters say more exactly than seeds which members a node has to wait for.
-        if !has_saved_values && (majority.is_none() || control.majority().count_voters() == 0) {
+        if !has_files && (majority.is_none() || control.majority().count_voters() == 0) {
             let expected = settings.majority.unwrap_or(settings.expected);
             control.command(clock.now(), |membership| membership.await_silent_seeds(clock.now(), expected));
         }
@@ -478,7 +489,12 @@ fn is_host(text: &str) -> bool {
 /// How long to wait for a process that is just ending to release the state directory.
 const STATE_TIMEOUT: Duration = Duration::from_secs(2);
 
-async fn open_state(system: &dyn System, directory: &Path, id: NodeId, log: &EventLog) -> Result<State, StartError> {
+async fn open_state(
+    system: &Arc<dyn System>,
+    directory: &Path,
+    id: NodeId,
+    log: &EventLog,
+) -> Result<State, StartError> {
     let end = tokio::time::Instant::now() + STATE_TIMEOUT;
     let opened = loop {
         match State::open(system, directory, id, log.clone()) {

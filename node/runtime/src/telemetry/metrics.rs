@@ -380,6 +380,11 @@ pub fn observe_dropped_tombstones(total: u64) {
     counter!(DROPPED_TOMBSTONES).absolute(total);
 }
 
+/// Notes how long a write to the directory with the `state` or the `values` takes.
+pub fn observe_write_time(directory: &'static str, time: Duration) {
+    gauge!(DISK_WRITE_SECONDS, "directory" => directory).set(time.as_secs_f64());
+}
+
 /// Updates the gauges of the key-value store.
 pub fn observe_store(counts: &DataCounts, gap_members: usize) {
     gauge!(GAP_MEMBERS).set(gap_members as f64);
@@ -394,6 +399,7 @@ pub fn observe_store(counts: &DataCounts, gap_members: usize) {
     counter!(EVICTED).absolute(counts.evicted);
     if let Some(saving) = &counts.saving {
         gauge!(SAVED_BYTES).set(saving.file_bytes as f64);
+        gauge!(SET_ASIDE_BYTES).set(saving.set_aside.iter().map(|set| set.bytes).sum::<u64>() as f64);
         gauge!(UNSAVED_SECONDS).set(saving.unsaved_for_s as f64);
         gauge!(AWAITED_NODES).set((saving.awaited.len() + saving.awaited_members) as f64);
     }

@@ -2,13 +2,13 @@
 
 use std::fs;
 use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
 use rustix::fs::OFlags;
 
-use super::state_directory::lock;
+use super::state_directory::{create_synced, lock};
 
 /// A directory for saved values that this process has open, and no other. What a method has done survives a power cut.
 pub trait SaveDirectory: Send + Sync {
@@ -41,6 +41,30 @@ pub trait SaveDirectory: Send + Sync {
     /// # Errors
     /// If it cannot be removed.
     fn remove(&self, name: &str) -> io::Result<()>;
+
+    /// The length of a file, in bytes.
+    ///
+    /// # Errors
+    /// If it cannot be read.
+    fn size(&self, name: &str) -> io::Result<u64> {
+        let mut bytes = Vec::new();
+        self.read(name, &mut bytes)?;
+        Ok(bytes.len() as u64)
+    }
+
+    /// Gives a file that no longer changes a second name, or copies it.
+    ///
+    /// # Errors
+    /// If the name exists, or cannot be created.
+    fn link(&self, original: &str, link: &str) -> io::Result<()> {
+        copy(self, original, link)
+    }
+}
+
+fn copy(directory: &(impl SaveDirectory + ?Sized), from: &str, to: &str) -> io::Result<()> {
+    let mut bytes = Vec::new();
+    directory.read(from, &mut bytes)?;
+    directory.append(to, 0, &bytes)
 }
 
 /// A directory of the operating system.
@@ -64,7 +88,7 @@ impl SavedFiles {
 
     /// Creates the directory if it is missing, and locks it.
     fn prepare(&self) -> io::Result<()> {
-        fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.path)?;
+        create_synced(&self.path, 0o700)?;
         if self.lock.get().is_none() {
             _ = self.lock.set(lock(&self.path.join("values.lock"))?);
         }
@@ -103,6 +127,20 @@ impl SaveDirectory for SavedFiles {
         file.write_all(bytes)?;
         file.sync_data()?;
         if length == 0 { self.sync() } else { Ok(()) }
+    }
+
+    fn size(&self, name: &str) -> io::Result<u64> {
+        Ok(fs::metadata(self.path.join(name))?.len())
+    }
+
+    fn link(&self, original: &str, link: &str) -> io::Result<()> {
+        match fs::hard_link(self.path.join(original), self.path.join(link)) {
+            // Some file systems have no hard links.
+            Err(problem) if matches!(problem.kind(), ErrorKind::Unsupported | ErrorKind::PermissionDenied) => {
+                copy(self, original, link)
+            }
+            linked => linked.and_then(|()| self.sync()),
+        }
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {

@@ -44,7 +44,7 @@ impl Files {
     /// Opens the directory, or creates it. If another process has it open, the error is
     /// [`WouldBlock`](io::ErrorKind::WouldBlock).
     pub(super) fn open(path: &Path) -> io::Result<Self> {
-        fs::create_dir_all(path)?;
+        create(path)?;
         Ok(Self { path: path.into(), _lock: lock(&path.join("lock"))? })
     }
 }
@@ -61,6 +61,34 @@ impl StateDirectory for Files {
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         fs::rename(self.path.join(from), self.path.join(to))
     }
+}
+
+/// Creates a state directory if it is missing, so that it survives a power cut.
+///
+/// # Errors
+/// If it cannot be created or synced.
+pub fn create(path: &Path) -> io::Result<()> {
+    create_synced(path, 0o777)
+}
+
+/// Creates a directory with its missing ancestors, and syncs each into its parent. Otherwise a power cut could take it
+/// away, with all the synced files in it.
+pub(super) fn create_synced(path: &Path, mode: u32) -> io::Result<()> {
+    let path = std::path::absolute(path)?;
+    let parents = parents_of_missing(&path);
+    fs::DirBuilder::new().recursive(true).mode(mode).create(&path)?;
+    for parent in parents {
+        match fs::File::open(parent) {
+            // A process may be allowed to write to a directory that it cannot read, and so cannot sync.
+            Err(problem) if problem.kind() == io::ErrorKind::PermissionDenied => {}
+            opened => opened?.sync_all()?,
+        }
+    }
+    Ok(())
+}
+
+fn parents_of_missing(path: &Path) -> Vec<&Path> {
+    path.ancestors().take_while(|directory| !directory.exists()).filter_map(Path::parent).collect()
 }
 
 /// The first directory for state that this process can write to: that of its user, a temporary one, or one in shared memory.
@@ -94,7 +122,7 @@ fn first_private(candidates: impl Iterator<Item = PathBuf>, user: u32) -> io::Re
 
 /// Creates a directory if it is missing, and checks that only `user` can write to it. Another user may have created it first.
 fn make_private(path: &Path, user: u32) -> io::Result<()> {
-    fs::DirBuilder::new().recursive(true).mode(0o700).create(path)?;
+    create_synced(path, 0o700)?;
     let metadata = fs::symlink_metadata(path)?;
     if !metadata.is_dir() || metadata.uid() != user || metadata.mode() & 0o002 != 0 {
         return Err(io::Error::other("it is a link, or other users can write to it"));
@@ -127,6 +155,15 @@ mod tests {
     use std::os::unix::fs::{PermissionsExt, symlink};
 
     use super::*;
+
+    #[test]
+    fn the_parent_of_each_new_directory_needs_a_sync() {
+        let root = tempfile::tempdir().unwrap();
+        let path = root.path().join("new/below");
+        assert_eq!(parents_of_missing(&path), [path.parent().unwrap(), root.path()]);
+        create(&path).unwrap();
+        assert!(parents_of_missing(&path).is_empty());
+    }
 
     #[test]
     fn state_goes_to_the_first_directory_that_only_this_user_can_write_to() {

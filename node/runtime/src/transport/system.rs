@@ -104,6 +104,12 @@ pub trait System: Send + Sync + 'static {
         None
     }
 
+    /// Without threads: how long each sync of the disk takes. A simulated directory cannot block, so its writer waits instead.
+    #[doc(hidden)]
+    fn simulated_sync_time(&self) -> Duration {
+        Duration::ZERO
+    }
+
     /// Reads the identity in `directory`. The node does so when it starts, and every minute.
     ///
     /// # Errors

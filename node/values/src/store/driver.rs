@@ -151,6 +151,9 @@ impl Store {
             metrics::observe_store(&counts, self.awaited_members(None).len());
             metrics::observe_effects(&self.effect_reports());
         }
+        if let Some((saving, now)) = self.saving().zip(self.now()) {
+            metrics::observe_write_time("values", saving.state().write_timer.write_time(now));
+        }
     }
 
     /// Does a little of what has to be done by now. Returns when the next run is due, or `None` if there is more to do.

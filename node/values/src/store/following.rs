@@ -180,6 +180,9 @@ impl Keeper for Store {
         report.effects.retain(|effect| !effect.is_idle());
         let lost = self.with(Replica::lost_writes).filter(|lost| lost.count > 0);
         let now = self.now().unwrap_or_default();
+        if let Some(saving) = self.saving() {
+            report.slow_disks.extend(saving.state().write_timer.report(now, "values", &saving.directory));
+        }
         report.lost_values = self.with(|replica| replica.lost_values(now, self.copies())).flatten();
         report.lost_writes = lost.map(|lost| LostWrites { count: lost.count, ago_s: now.since(lost.last).as_secs() });
     }

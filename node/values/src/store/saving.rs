@@ -11,15 +11,19 @@ use swimring_proto::report::SavingReport;
 use swimring_runtime::host::Host;
 use swimring_runtime::lock::Lock;
 use swimring_runtime::log_event;
+use swimring_runtime::telemetry::write_timer::WriteTimer;
 use swimring_runtime::transport::system::{Clock, spawn_blocking};
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
+use self::patience::Patience;
 use super::files::{Files, Size};
 use super::{Replica, Store};
 use crate::replica::saving::blocks::{Batch, Trailer};
 use crate::replica::saving::start::Saved;
 use crate::replica::stored::log::Checkpoint;
+
+mod patience;
 
 /// How often changes are written. With a disk that takes as long again, a power cut costs less than half a second.
 const WRITE_EVERY: Duration = Duration::from_millis(200);
@@ -36,8 +40,6 @@ const REWRITE_FROM_BYTES: u64 = 64 << 20;
 const RECORD_BYTES: usize = 40;
 /// The first and the longest pause after the disk has failed.
 const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
-/// A node that syncs gives up its keys if a write takes longer.
-const HANGS_AFTER: Duration = Duration::from_secs(4);
 
 /// How long a node that ends waits for one write.
 const LAST_WRITE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -64,6 +66,7 @@ pub(super) struct State {
     /// When the oldest batch that is not on the disk was taken, and the one that is being written.
     unsaved_since: Option<Instant>,
     writing_since: Option<Instant>,
+    pub(super) write_timer: WriteTimer,
 }
 
 impl Saving {
@@ -103,6 +106,17 @@ fn needed_bytes(replica: &Replica) -> usize {
     entries.bytes() + (entries.len() + entries.deleted()) * RECORD_BYTES + entries.tombstone_bytes()
 }
 
+/// Lets a simulated write take its time. A crash in the first half loses it, and one in the second half only its confirmation.
+async fn delayed<T>(sync_time: Duration, write: impl Future<Output = T>) -> T {
+    if sync_time.is_zero() {
+        return write.await;
+    }
+    tokio::time::sleep(sync_time / 2).await;
+    let written = write.await;
+    tokio::time::sleep(sync_time / 2).await;
+    written
+}
+
 /// The task that writes.
 pub(super) struct Writer {
     store: Store,
@@ -110,6 +124,7 @@ pub(super) struct Writer {
     node: Host,
     /// Why the node takes no keys. If it syncs, that lasts until a write has succeeded.
     withheld_for: Option<Reason>,
+    patience: Patience,
     clock: Clock,
     /// See [`Checkpoint::hash_sample`].
     hash_sample: u64,
@@ -135,6 +150,7 @@ impl Writer {
             clock: node.calls().clock(),
             node,
             withheld_for: Some(Reason::Loading),
+            patience: Patience::default(),
             hash_sample,
             files,
             size,
@@ -159,7 +175,7 @@ impl Writer {
                 Some(Reason::Loading) if !has_failed => Reason::Loading,
                 _ => Reason::DiskFails,
             };
-            self.withhold_keys((has_failed || has_unsaved).then_some(reason)).await;
+            self.withhold_keys((has_failed || has_unsaved || self.patience.stays_out()).then_some(reason)).await;
             let pause = match written {
                 Err(problem) => self.note_failure(&problem, is_last).await,
                 Ok(is_rewriting) if is_rewriting && (has_unsaved || !is_last) => continue,
@@ -202,11 +218,44 @@ impl Writer {
         &mut self,
         work: impl FnOnce(&mut Files) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
+        self.watch(self.in_background(work)).await
+    }
+
+    /// Like [`on_disk`](Self::on_disk), for the write of a batch. Its duration tells how slow the disk is.
+    async fn write_timed(
+        &mut self,
+        write: impl FnOnce(&mut Files) -> io::Result<Size> + Send + 'static,
+    ) -> io::Result<Size> {
+        self.saving.state().write_timer.begin(self.clock.now());
+        let sync_time = self.clock.system().simulated_sync_time();
+        let written = self.watch(delayed(sync_time, self.in_background(write))).await;
+        let took = self.saving.state().write_timer.end(self.clock.now());
+        self.patience.note_write(took, !self.store.syncs() || self.lacks_other_owners());
+        written
+    }
+
+    fn lacks_other_owners(&self) -> bool {
+        let voters = self.store.majority().map_or(0, |majority| majority.standing().voters);
+        let view = self.node.view();
+        2 * view.members().filter(|member| member.owns() && member.record.id() != self.node.id()).count() <= voters
+    }
+
+    fn in_background<T, W>(&self, work: W) -> impl Future<Output = io::Result<T>> + use<T, W>
+    where
+        T: Send + 'static,
+        W: FnOnce(&mut Files) -> io::Result<T> + Send + 'static,
+    {
         let files = Arc::clone(&self.files);
         let work = move || work(&mut files.lock());
+        let has_threads = self.clock.system().has_threads();
+        async move { spawn_blocking(has_threads, &Handle::current(), work).await.map_err(io::Error::other)? }
+    }
+
+    /// Waits for the disk, and gives up the keys if it hangs.
+    async fn watch<T>(&mut self, writing: impl Future<Output = T>) -> T {
         self.saving.state().writing_since = Some(self.clock.now());
-        let mut writing = std::pin::pin!(spawn_blocking(self.clock.system().has_threads(), &Handle::current(), work));
-        let done = match tokio::time::timeout(HANGS_AFTER, &mut writing).await {
+        let mut writing = std::pin::pin!(writing);
+        let done = match tokio::time::timeout(self.patience.hangs_after(), &mut writing).await {
             Ok(done) => done,
             Err(_) => {
                 self.withhold_keys(Some(Reason::DiskFails)).await;
@@ -214,16 +263,22 @@ impl Writer {
             }
         };
         self.saving.state().writing_since = None;
-        done.map_err(io::Error::other)?
+        done
     }
 
-    /// Has all values written anew if files were removed under the node.
+    /// Has all values written anew if files were removed under the node. Reports those that are set aside.
     async fn verify_files(&mut self, is_last: bool) {
         if !is_last && self.clock.now() < self.verify_at {
             return;
         }
         self.verify_at = self.clock.now() + VERIFY_EVERY;
-        let removed = self.on_disk(Files::find_removed).await;
+        let saving = Arc::clone(&self.saving);
+        let inspect = move |files: &mut Files| {
+            let set_aside = files.report_aside(&saving.directory)?;
+            saving.state().report.set_aside = set_aside;
+            files.find_removed()
+        };
+        let removed = self.on_disk(inspect).await;
         let directory = self.saving.directory.display();
         match removed {
             Ok(removed) if removed.is_empty() => {}
@@ -266,19 +321,27 @@ impl Writer {
             store.change(|replica| replica.take_batch(now, clock.time_of_day(), self.hash_sample, store.copies()));
         let batch = batch.ok_or_else(|| io::Error::other("the disk is too slow for the changes"))?;
         self.batch_bytes = batch.len();
-        if !is_last && !self.is_needed(now, &batch) {
+        // Only a write shows whether a slow disk has recovered.
+        if !is_last && !self.is_needed(now, &batch) && !self.patience.stays_out() {
             return Ok(false);
         }
-        let Trailer { ref checkpoint, rewritten, step, .. } = batch.trailer;
+        let Trailer { ref checkpoint, rewritten, step, overrules_files, .. } = batch.trailer;
         let checkpoint = checkpoint.clone();
         self.saving.state().unsaved_since.get_or_insert(now);
+        let aside_bytes_max = REWRITE_FROM_BYTES.max(store.limits().bytes_max as u64);
+        if overrules_files {
+            self.verify_at = now;
+        }
         let write = move |files: &mut Files| {
+            if overrules_files {
+                files.note_overruled(aside_bytes_max);
+            }
             if begins {
                 files.begin_rewrite();
             }
             files.write(&batch).map(|()| files.size())
         };
-        self.size = self.on_disk(write).await?;
+        self.size = self.write_timed(write).await?;
         // After a rewrite, the next checkpoint says that the files are complete.
         self.last_checkpoint = rewritten.is_none().then_some((checkpoint, now));
         if rewritten == Some(true) {
@@ -291,7 +354,7 @@ impl Writer {
     }
 
     fn is_needed(&self, now: Instant, batch: &Batch) -> bool {
-        let Trailer { checkpoint: new, rewritten, losses, .. } = &batch.trailer;
+        let Trailer { checkpoint: new, rewritten, losses, lineage, overrules_files, .. } = &batch.trailer;
         let is_known = |(checkpoint, at): &(Checkpoint, Instant)| {
             checkpoint.members == new.members
                 && checkpoint.copies == new.copies
@@ -301,6 +364,8 @@ impl Writer {
         batch.len() > 0
             || rewritten.is_some()
             || losses.is_some()
+            || lineage.is_some()
+            || *overrules_files
             || !self.last_checkpoint.as_ref().is_some_and(is_known)
     }
 

@@ -109,8 +109,12 @@ table! {
     EVICTED: Counter = "swimring_entries_evicted_total";
     /// Bytes of the files in which this node saves its values.
     SAVED_BYTES: Gauge = "swimring_saved_bytes" in Bytes;
+    /// Bytes of the files that this node has set aside, because they may have writes that the cluster lacks.
+    SET_ASIDE_BYTES: Gauge = "swimring_set_aside_bytes" in Bytes;
     /// For how many seconds changes have not reached the disk.
     UNSAVED_SECONDS: Gauge = "swimring_unsaved_seconds" in Seconds;
+    /// How long a synced write to the `state` or the `values` takes: the shorter of the last two, or one that stalls.
+    DISK_WRITE_SECONDS: Gauge = "swimring_disk_write_seconds" by (directory) in Seconds;
     /// Nodes that this one waits for before it serves saved values.
     AWAITED_NODES: Gauge = "swimring_awaited_nodes";
     /// Lost members that may have values which no present member has. 0: there is no gap.
