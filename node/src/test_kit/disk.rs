@@ -4,10 +4,15 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, MutexGuard};
+use std::time::Duration;
 
 use swimring_membership::Rng;
 use swimring_runtime::lock::Lock;
 use swimring_runtime::transport::system::{SaveDirectory, StateDirectory};
+
+use super::incident::history::Volume;
+
+type Files = BTreeMap<PathBuf, Vec<u8>>;
 
 /// How the disk of a node fails when it saves values.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
@@ -25,7 +30,12 @@ pub struct Disk(Arc<Lock<Content>>);
 
 #[derive(Debug, Default)]
 struct Content {
-    files: BTreeMap<PathBuf, Vec<u8>>,
+    files: Files,
+    volume: Volume,
+    /// The files on the volume, while it is not mounted.
+    unmounted: Files,
+    snapshot: Option<Files>,
+    sync_time: Duration,
     /// The directories that a process has open.
     open: Vec<PathBuf>,
     fault: Option<DiskFault>,
@@ -34,6 +44,17 @@ struct Content {
     /// Whether a fault has hit the last write of saved values.
     has_failed_last_write: bool,
     power: Power,
+}
+
+impl Content {
+    /// Removes the files below the mount point of the absent volume.
+    fn take_files_at_mount_point(&mut self) -> Files {
+        let files = std::mem::take(&mut self.files);
+        let is_saved = |path: &Path| self.saved_in.as_deref() == path.parent();
+        let (taken, others) = files.into_iter().partition(|(path, _)| self.volume == Volume::Absent || is_saved(path));
+        self.files = others;
+        taken
+    }
 }
 
 #[derive(Debug, Default)]
@@ -53,6 +74,54 @@ impl Disk {
 
     pub(super) fn set_fault(&self, fault: Option<DiskFault>) {
         self.0.lock().fault = fault;
+    }
+
+    pub(super) fn sync_time(&self) -> Duration {
+        self.0.lock().sync_time
+    }
+
+    pub(super) fn set_sync_time(&self, time: Duration) {
+        self.0.lock().sync_time = time;
+    }
+
+    pub(super) fn volume(&self) -> Volume {
+        self.0.lock().volume
+    }
+
+    /// Leaves empty directories in place of the volume. Returns false if it is not mounted.
+    pub(super) fn unmount(&self, absent: Volume) -> bool {
+        let mut content = self.0.lock();
+        if content.volume != Volume::Mounted {
+            return false;
+        }
+        content.volume = absent;
+        content.unmounted = content.take_files_at_mount_point();
+        true
+    }
+
+    /// The volume hides what was written in its place. Returns false if it is mounted already.
+    pub(super) fn mount(&self) -> bool {
+        let content = &mut *self.0.lock();
+        if content.volume == Volume::Mounted {
+            return false;
+        }
+        content.take_files_at_mount_point();
+        content.files.append(&mut content.unmounted);
+        content.volume = Volume::Mounted;
+        true
+    }
+
+    pub(super) fn take_snapshot(&self) {
+        let mut content = self.0.lock();
+        content.snapshot = Some(content.files.clone());
+    }
+
+    /// Returns false if there is no snapshot.
+    pub(super) fn restore_snapshot(&self) -> bool {
+        let mut content = self.0.lock();
+        let Some(files) = content.snapshot.clone() else { return false };
+        content.files = files;
+        true
     }
 
     pub(super) fn has_failed_last_write(&self) -> bool {

@@ -297,6 +297,17 @@ impl Sim {
         self.0.lock().slots[number].disk.set_fault(fault);
     }
 
+    /// Lets each sync of a node's disk take this long. A batch of saved values needs one, and a change of the state directory two.
+    /// A crash meanwhile may lose that write. Zero makes the disk quick again.
+    pub fn slow_disk(&self, number: usize, sync_time: Duration) {
+        self.note(format!("each sync at n{number} takes {sync_time:?}"));
+        self.disk(number).set_sync_time(sync_time);
+    }
+
+    pub(super) fn disk(&self, number: usize) -> Disk {
+        self.0.lock().slots[number].disk.clone()
+    }
+
     /// Changes the files with the saved values of a node, which come in the order in which they were written. A test can tear the last one,
     /// or damage any.
     pub fn damage_saved(&self, number: usize, damage: impl FnOnce(Vec<&mut Vec<u8>>)) {

@@ -77,6 +77,10 @@ impl System for SimulatedSystem {
         self.gossip_runtime.clone()
     }
 
+    fn simulated_sync_time(&self) -> Duration {
+        self.disk.sync_time()
+    }
+
     fn identity(&self, _: &Path) -> Result<Identity, IdentityError> {
         Ok(identity_of(&self.cluster, &self.name))
     }

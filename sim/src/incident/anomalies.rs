@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::history::{Found, History, Operation, Period, Snapshot, overlap};
+use super::history::{Found, History, NodeState, Operation, Period, Process, Snapshot, Volume, overlap};
 use super::script::{Kind, Verb};
 use super::settings::lifetime;
 
@@ -39,6 +39,28 @@ pub(super) fn episodes(history: &History) -> Vec<Period> {
         }
     }
     episodes
+}
+
+/// The periods in which an *interim cluster* has served: one that nodes have founded because most lacked their volumes.
+pub(super) fn interim_clusters(history: &History, episodes: &[Period]) -> Vec<Period> {
+    episodes.iter().filter_map(|episode| interim_cluster(history.during(episode), episode.end)).collect()
+}
+
+fn interim_cluster(episode: &[Snapshot], end: Duration) -> Option<Period> {
+    let before = episode.first()?;
+    let era = before.nodes.iter().find_map(|node| node.era);
+    let members = before.nodes_with(|node| node.process != Process::Spare);
+    let are_most_blank = |now: &Snapshot| {
+        // Without epochs, only the saved values tell of the real cluster.
+        let blank = now.nodes_with(|node| node.volume == Volume::Absent || era.is_none() && node.lacks_volume());
+        let new = &now.nodes_with(|node| node.process.exists()) - &members;
+        !blank.is_empty() && 2 * (&blank | &new).len() > members.len()
+    };
+    let later = &episode[episode.iter().position(are_most_blank)?..];
+    let is_interim = |node: &NodeState| node.is_ready && (era.is_none() || node.era != era);
+    let first = later.iter().find(|now| now.nodes.iter().any(is_interim))?;
+    let last = later.iter().rposition(|now| now.nodes.iter().any(is_interim))?;
+    Some(first.at.saturating_sub(SNAPSHOT_DELAY)..later.get(last + 1).map_or(end, |next| next.at))
 }
 
 /// The operations of each key.
@@ -74,11 +96,12 @@ pub(super) fn established(history: &History, numbers: &[usize]) -> BTreeMap<usiz
 /// Marks the stale reads and lost writes in a history.
 pub(crate) fn mark(history: &mut History) -> Vec<Miss> {
     let episodes = episodes(history);
+    let interim_clusters = &interim_clusters(history, &episodes);
     let mut misses = Vec::new();
     for (key, numbers) in history.keys.iter().zip(by_key(history)) {
         let Some(kind) = key.kind else { continue };
         let established = established(history, &numbers);
-        let key = KeyHistory { history, episodes: &episodes, kind, numbers, established };
+        let key = KeyHistory { history, episodes: &episodes, interim_clusters, kind, numbers, established };
         misses.extend(if matches!(kind, Kind::Stock | Kind::Counter) {
             key.missed_counts()
         } else {
@@ -101,6 +124,7 @@ pub(crate) fn mark(history: &mut History) -> Vec<Miss> {
 struct KeyHistory<'a> {
     history: &'a History,
     episodes: &'a [Period],
+    interim_clusters: &'a [Period],
     kind: Kind,
     numbers: Vec<usize>,
     established: BTreeMap<usize, Duration>,
@@ -260,7 +284,9 @@ impl KeyHistory<'_> {
         for reader in self.readers() {
             for write in reader.new_writes {
                 kept += 1;
-                let is_guess = self.kind == Kind::Stock && self.operation(write).is_in_gap;
+                let Operation { time, is_in_gap, .. } = self.operation(write);
+                let is_interim = self.interim_clusters.iter().any(|interim| overlap(interim, time));
+                let is_guess = self.kind == Kind::Stock && *is_in_gap || is_interim;
                 if self.kind == Kind::Counter && self.has_crashed_with_its_side(write) {
                     stranded.push(write);
                 } else if is_guess && by_count.contains_key(&self.count_of(write)) {

@@ -13,6 +13,8 @@ mod linearizable;
 mod loss_rules;
 mod majority;
 mod reporting;
+mod rollbacks;
+mod slow_disks;
 mod values;
 mod work;
 
@@ -27,6 +29,7 @@ pub(crate) fn check(history: &mut History, settings: Settings) -> Findings {
         majority::check(&run, &mut findings);
     }
     reporting::check(&run, &judged, &mut findings);
+    rollbacks::check_alarms(&run, &mut findings);
     work::check(&run, &mut findings);
 
     allowed.extend(judged.iter().filter_map(|judged| Some((judged.subject(), judged.rule?))));

@@ -11,10 +11,10 @@ const DESCRIBED_MAX: u64 = 3;
 
 /// An enum with a sentence for each variant.
 macro_rules! described {
-    ($name:ident { $($variant:ident: $sentence:literal,)+ }) => {
+    ($name:ident { $($(#[$meta:meta])* $variant:ident: $sentence:literal,)+ }) => {
         #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
         pub(crate) enum $name {
-            $(#[doc = $sentence] $variant,)+
+            $(#[doc = $sentence] $(#[$meta])* $variant,)+
         }
 
         impl $name {
@@ -56,6 +56,7 @@ described! {
         StatusTells: "if a value is lost or unreachable, `status` says so",
         LossIsCounted: "the nodes count each key that has lost a write in a merge",
         NoFalseLoss: "they count none without a conflict",
+        NoFalseAlarm: "a node sets files aside only after spoilt files, a second cluster or an operator's command",
         OneSideServes: "under the majority rule, at most one side acknowledges operations",
         MinorityRefuses: "a minority ends operations as not executed",
         MinorityIsUnready: "a minority is not ready",
@@ -81,8 +82,9 @@ described! {
         BothSides: "without the majority rule, each side of a partition serves and works",
         LaterWrite: "if both sides have written a key, the later write wins",
         HoldersLost: "the owner and all copies of a key were lost at once",
+        // Traces of 0.1.4 have a second rule for this.
+        #[serde(alias = "MostCrashed")]
         LastSecond: "a crash loses what was not saved yet",
-        MostCrashed: "after most nodes have crashed at once, they go on from their files",
         OldFiles: "old or damaged files fill a gap",
         WrongClocks: "after a stop of all nodes, values expire by the median of their clocks",
         Forgotten: "nodes that have restarted do not know what happened before",
@@ -92,6 +94,9 @@ described! {
         CrashedSide: "the writes of a side that has crashed behind a cut are missing until it returns",
         NewSeeds: "new nodes found a second cluster if discovery lists too few members of the first one",
         EstimatedCount: "the number of keys with lost writes is an estimate if nodes join or leave in a partition",
+        SlowDisk: "writes and elections wait for a slow disk",
+        LateVolumes: "nodes that mostly lack their volumes serve as an empty cluster, which gives way to the real one",
+        SetAside: "after a restored snapshot or an operator's command, the files with the lost writes are kept and reported",
     }
 }
 

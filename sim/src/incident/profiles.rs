@@ -37,7 +37,7 @@ pub(crate) fn draw(profile: &str, seed: u64) -> Script {
 enum Mode {
     AllSidesServe,
     Majority,
-    /// The majority rule with `--save-sync`, and no disk is lost.
+    /// The majority rule with `--save-sync`, and trouble with disks that leaves each write on one of them.
     Synced,
 }
 

@@ -72,7 +72,8 @@ fn the_lost_writes_of_a_side_that_restarts_from_its_files_are_counted_and_a_mere
 #[test]
 fn the_first_line_of_the_status_tells_of_a_loss_although_no_member_is_known_as_dead() {
     let plan = "nodes 5 ; options --majority --save /values --expect 5 ; data keys=5 kinds=registers ; \
-                at 1s crash nodes(n1 n2 n3 n4 n5) ; at 2s start nodes(n1 n2 n3) ; at 25s start nodes(n4 n5)";
+                at 1s crash all ; at 2s start nodes(n1 n2 n3) ; at 12s run data resume at n1 ; \
+                at 16s run status at n1 ; then start nodes(n4 n5)";
     let summaries = Vec::from_iter(run(plan).history.statuses.into_iter().map(|status| status.summary));
     let truth = "3 of 5 expected members are here, and some writes may be lost";
     assert!(summaries.iter().any(|summary| summary == truth), "{summaries:?}");
@@ -141,6 +142,8 @@ fn a_wrong_plan_gets_its_line_and_the_way_out() {
         ("kill n1", "at 30s kill n1"),
         ("link latency=30", "30ms"),
         ("at 1s disk n1 full for 1s", "--save"),
+        ("at 1s disk n1 slow for 1s", "slow=900ms"),
+        ("at 1s disk n1 slow=900 for 1s", "900ms"),
         ("at 1s pause n1 for 2s every 1s times 2", "longer"),
         ("options --majorty", "--majority"),
         ("options --copies 7", "--copies"),

@@ -114,3 +114,8 @@ pub fn has_gap(node: &Swimring, key: Option<&Key>) -> bool {
     let hash = key.map(|key| node.hash(key.name.as_bytes()));
     node.values.store().is_some_and(|store| !store.awaited_members(hash).is_empty())
 }
+
+/// What `swimring data resume` does. Returns false if the node waits for no other.
+pub fn resume(node: &Swimring) -> bool {
+    node.values.store().is_some_and(|store| store.resume())
+}

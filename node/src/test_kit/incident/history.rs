@@ -31,6 +31,7 @@ pub struct History {
     /// For each ring that a node has had: the owner of each key, and the nodes with its copies.
     pub rings: Vec<Vec<Vec<usize>>>,
     pub disk_losses: Vec<DiskLoss>,
+    pub set_aside: Vec<SetAside>,
     pub runs: Vec<Run>,
     pub statuses: Vec<Status>,
     /// The lost writes that all processes have counted.
@@ -137,6 +138,22 @@ pub struct NodeState {
     /// Whether it waits for nodes with saved values.
     pub awaits_nodes: bool,
     pub has_dropped_tombstones: bool,
+    /// The era of its epochs. Clusters that were founded separately have different ones.
+    pub era: Option<u64>,
+    pub volume: Volume,
+    /// How long each sync of its disk takes.
+    pub sync_time: Duration,
+}
+
+/// Whether a node has its real directories, or others that were empty at first.
+#[derive(Copy, Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Volume {
+    #[default]
+    Mounted,
+    ValuesAbsent,
+    /// It lacks both its state and its values.
+    Absent,
 }
 
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -168,6 +185,17 @@ pub struct DiskLoss {
     pub node: usize,
     pub at: Duration,
     /// The writes that the files still have.
+    pub kept: BTreeSet<usize>,
+}
+
+/// Files that a node has reported as set aside.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub struct SetAside {
+    pub node: usize,
+    pub path: String,
+    /// Until the node runs and no longer reports them.
+    pub time: Period,
+    /// The writes that the files have.
     pub kept: BTreeSet<usize>,
 }
 
@@ -352,6 +380,12 @@ impl Process {
     /// Whether it has its memory.
     pub fn exists(self) -> bool {
         matches!(self, Self::Running | Self::Paused | Self::Stuck | Self::Leaving)
+    }
+}
+
+impl NodeState {
+    pub fn lacks_volume(&self) -> bool {
+        self.volume != Volume::Mounted
     }
 }
 

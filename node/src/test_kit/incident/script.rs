@@ -218,6 +218,10 @@ pub enum Action {
     Link(Link),
     Process(ProcessAction, Who),
     Disk(DiskAction, Who),
+    SlowDisk {
+        who: Who,
+        sync_time: Duration,
+    },
     Clock {
         who: Who,
         ahead_ms: i64,
@@ -259,6 +263,14 @@ keywords! {
         CopiedTwice = "copied-twice",
         Damaged = "damaged",
         FileRemoved = "file-removed",
+        /// Copies the state directory and the saved values.
+        Snapshot = "snapshot",
+        /// The snapshot replaces both.
+        Restored = "restored",
+        /// Both directories are empty until the volume is mounted.
+        Unmounted = "unmounted",
+        ValuesUnmounted = "values-unmounted",
+        Mounted = "mounted",
     }
 }
 
@@ -362,6 +374,7 @@ impl Action {
     pub fn is_healed(&self) -> bool {
         match self {
             Self::Link(_) | Self::Process(ProcessAction::Pause | ProcessAction::Stuck, _) => true,
+            Self::SlowDisk { .. } => true,
             Self::Disk(action, _) => action.fault().is_some(),
             _ => false,
         }
@@ -374,7 +387,8 @@ impl Action {
 
     /// Whether callers may notice it.
     pub fn is_fault(&self) -> bool {
-        let only_looks = matches!(self, Self::Run(Command::Status, _) | Self::Disk(DiskAction::Backup, _));
+        let only_looks =
+            matches!(self, Self::Run(Command::Status, _) | Self::Disk(DiskAction::Backup | DiskAction::Snapshot, _));
         !only_looks && !matches!(self, Self::Load(_) | Self::Heal | Self::Settle)
     }
 
@@ -382,6 +396,7 @@ impl Action {
         match self {
             Self::Link(link) => vec![&mut link.from, &mut link.to],
             Self::Process(_, who) | Self::Disk(_, who) | Self::Clock { who, .. } | Self::Run(_, who) => vec![who],
+            Self::SlowDisk { who, .. } => vec![who],
             Self::Load(load) => vec![&mut load.writers],
             Self::Heal | Self::Settle => Vec::new(),
         }

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use super::circumstances::{Circumstances, Phase, is_serving};
+use super::slow_disks;
 use crate::incident::findings::{Findings, Property, Rule};
-use crate::incident::history::{Links, NodeState, Nodes, Operation, Outcome, Process, Snapshot, overlap};
+use crate::incident::history::{Links, NodeState, Nodes, Operation, Outcome, Process, Snapshot, Volume, overlap};
 
 /// Returns the failures that a rule allows.
 pub(super) fn check(run: &Circumstances<'_>, findings: &mut Findings) -> Vec<(usize, Rule)> {
@@ -86,6 +87,8 @@ fn rule_for(run: &Circumstances<'_>, changes: &[Duration], operation: &Operation
         _ if run.settings.has_majority_rule && at_some_time(has_single_owner) => Some(Rule::AwaitsMembers),
         _ if at_some_time(has_poor_link) => Some(Rule::PoorLink),
         _ if follows_change(run.settings.recovery()) && run.phases.iter().any(is_alone) => Some(Rule::Isolation),
+        _ if slow_disks::may_fail(run, operation) => Some(Rule::SlowDisk),
+        _ if run.has_interim_cluster(&operation.time) => Some(Rule::LateVolumes),
         _ => None,
     }
 }
@@ -127,7 +130,7 @@ fn has_poor_link(snapshot: &Snapshot, caller: usize, holders: &[usize]) -> bool 
 }
 
 fn check_recovery(run: &Circumstances<'_>, phase: &Phase, findings: &mut Findings) {
-    let due = phase.period.start + run.settings.recovery();
+    let due = phase.period.start + run.settings.recovery() + slow_disks::failover_delay(run, &phase.period);
     let snapshots = run.history.during(&(phase.period.start..due.min(phase.period.end)));
     let Some(last) = snapshots.last() else { return };
     if snapshots.iter().skip(1).chain([last]).any(|snapshot| snapshot.is_settled) {
@@ -139,13 +142,17 @@ fn check_recovery(run: &Circumstances<'_>, phase: &Phase, findings: &mut Finding
     let members = phase.nodes_with(|process| process != Process::Spare);
     let mut intact = phase.nodes_with(Process::exists);
     intact.retain(|node| run.history.disk_losses.iter().all(|loss| loss.node != *node));
+    intact.retain(|node| !has_voted_without_volume(run, *node));
     let votes = last.nodes_with(|node| node.has_vote).len();
     let voters = last.nodes.iter().map(|node| node.voters).max().unwrap_or_default();
     let has_rule_anywhere = run.settings.has_majority_rule || voters > 0;
     let awaits_majority = has_rule_anywhere && 2 * votes <= voters;
     let awaits_files = last.nodes.iter().any(|node| node.awaits_nodes);
     let is_off = phase.nodes_with(Process::exists).is_empty();
-    let rule = (intact != members && (awaits_majority || awaits_files) || is_off).then_some(Rule::AwaitsMembers);
+    let awaits_volumes = last.nodes.iter().any(NodeState::lacks_volume);
+    let may_wait = intact != members && (awaits_majority || awaits_files) || awaits_volumes || is_off;
+    let of_slow_disk = slow_disks::may_withhold_keys(run, &(due..due)).then_some(Rule::SlowDisk);
+    let rule = may_wait.then_some(Rule::AwaitsMembers).or(of_slow_disk);
     findings.classify(Property::Recovers, due, rule, || {
         let unready = last.nodes_with(|node| node.process.exists() && !is_serving(node)).len();
         format!(
@@ -153,6 +160,13 @@ fn check_recovery(run: &Circumstances<'_>, phase: &Phase, findings: &mut Finding
             run.settings.recovery().as_secs()
         )
     });
+}
+
+/// Whether the real cluster has given the vote of a node to a state directory that its volume later hides.
+fn has_voted_without_volume(run: &Circumstances<'_>, node: usize) -> bool {
+    let real_era = run.history.snapshots[0].nodes.iter().find_map(|node| node.era);
+    let mut states = run.history.snapshots.iter().map(|now| &now.nodes[node]);
+    states.any(|state| state.volume == Volume::Absent && state.has_vote && state.era == real_era)
 }
 
 fn check_gaps_close(run: &Circumstances<'_>, findings: &mut Findings) {

@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use super::limits;
-use crate::incident::anomalies::{SNAPSHOT_DELAY, by_key, episodes};
+use super::{limits, rollbacks};
+use crate::incident::anomalies::{SNAPSHOT_DELAY, by_key, episodes, interim_clusters};
+use crate::incident::findings::Rule;
 use crate::incident::history::{
     Found, History, Links, NEVER, NodeState, Nodes, Operation, Period, PlayedStep, Process, Snapshot, overlap,
 };
@@ -23,6 +24,10 @@ pub(super) struct Circumstances<'a> {
     pub(super) splits: Vec<Period>,
     /// See [`limits::second_cluster`].
     pub(super) second_clusters: Vec<Period>,
+    /// See [`interim_clusters`].
+    interim_clusters: Vec<Period>,
+    /// See [`rollbacks::periods`].
+    rollbacks: Vec<Period>,
     /// The periods in which no link and no process changes.
     pub(super) phases: Vec<Phase>,
     pub(super) ends: Vec<ProcessEnd>,
@@ -75,7 +80,7 @@ impl<'a> Circumstances<'a> {
         let phases =
             history.periods(|snapshot| snapshot.nodes.iter().map(|node| (node.process, node.links.clone())).collect());
         let phases = phases.into_iter().map(|(period, nodes)| Phase { period, nodes }).collect();
-        Self {
+        let run = Self {
             history,
             settings,
             by_key: by_key(history),
@@ -83,11 +88,14 @@ impl<'a> Circumstances<'a> {
                 .iter()
                 .filter_map(|episode| limits::second_cluster(history, settings, episode))
                 .collect(),
+            interim_clusters: interim_clusters(history, &episodes),
+            rollbacks: Vec::new(),
             episodes,
             phases,
             ends: process_ends(history, &splits),
             splits,
-        }
+        };
+        Self { rollbacks: rollbacks::periods(&run), ..run }
     }
 
     pub(super) fn operations_of(&self, key: usize) -> impl DoubleEndedIterator<Item = (usize, &'a Operation)> + Clone {
@@ -153,6 +161,36 @@ impl<'a> Circumstances<'a> {
         self.second_clusters.iter().any(|second| overlap(second, period))
     }
 
+    pub(super) fn has_interim_cluster(&self, period: &Period) -> bool {
+        self.interim_clusters.iter().any(|interim| overlap(interim, period))
+    }
+
+    pub(super) fn may_roll_back(&self, period: &Period) -> bool {
+        self.rollbacks.iter().any(|rollback| overlap(rollback, period))
+    }
+
+    /// Whether the nodes promise to keep the files with writes that the cluster has gone on without.
+    pub(super) fn sets_files_aside(&self) -> bool {
+        self.settings.has_majority_rule && self.settings.saves
+    }
+
+    /// The rule by which keys may have had a second history in a period. The lost writes are judged one by one.
+    pub(super) fn rule_of_second_history(&self, period: &Period) -> Option<Rule> {
+        if self.has_second_cluster(period) {
+            Some(Rule::NewSeeds)
+        } else if self.has_interim_cluster(period) {
+            Some(Rule::LateVolumes)
+        } else {
+            (self.sets_files_aside() && self.may_roll_back(period)).then_some(Rule::SetAside)
+        }
+    }
+
+    /// The steps with this command or action that have hit something.
+    pub(super) fn steps_with(&self, words: &str) -> impl Iterator<Item = &'a PlayedStep> + use<'a> {
+        let words = format!(" {words}");
+        self.history.steps.iter().filter(move |step| step.has_hit && step.text.contains(&words))
+    }
+
     /// The owner of a key and the nodes with its copies, as a node sees them.
     pub(super) fn holders(&self, node: &NodeState, key: usize) -> &'a [usize] {
         node.ring.map_or(&[], |ring| &self.history.rings[ring][key])
@@ -197,19 +235,6 @@ impl<'a> Circumstances<'a> {
         all
     }
 
-    /// Whether a side has served whose processes have all started since the cluster was settled.
-    pub(super) fn has_resumed(&self, period: &Period) -> bool {
-        self.episodes_in(period).any(|episode| {
-            let mut new = Nodes::new();
-            let since =
-                self.episodes.iter().find(|whole| overlap(whole, &episode)).map_or(episode.start, |whole| whole.start);
-            self.around(&(since..episode.end)).iter().any(|now| {
-                new.extend(now.nodes_with(|node| !node.process.exists()));
-                now.nodes.iter().any(|node| node.is_ready && node.present.is_subset(&new))
-            })
-        })
-    }
-
     /// After a stop of all nodes, the cluster's clock goes on from the median of theirs.
     pub(super) fn has_restarted_with_wrong_clocks(&self, period: &Period) -> bool {
         let episodes = self.with_episodes(period);
@@ -228,9 +253,7 @@ impl<'a> Circumstances<'a> {
     }
 
     pub(super) fn has_given_up(&self, period: &Period) -> bool {
-        let gives_up =
-            |text: &str| [Command::GiveUp, Command::ResetMajority].iter().any(|command| text.contains(command.word()));
-        let steps = self.history.steps.iter().filter(|step| step.has_hit && gives_up(&step.text));
+        let steps = self.steps_with(Command::GiveUp.word()).chain(self.steps_with(Command::ResetMajority.word()));
         steps.flat_map(|step| &step.periods).any(|given_up| overlap(given_up, period))
     }
 
@@ -239,10 +262,10 @@ impl<'a> Circumstances<'a> {
         self.has_given_up(&(self.with_episodes(period).start..period.end))
     }
 
-    /// The nodes that have lost their state directories in this time.
+    /// The nodes that have got other state directories in this time.
     pub(super) fn wiped_in(&self, time: RangeInclusive<Duration>) -> Nodes {
-        let wipes =
-            self.history.steps.iter().filter(|step| step.has_hit && step.text.contains(DiskAction::Wiped.word()));
+        let actions = [DiskAction::Wiped, DiskAction::Restored, DiskAction::Unmounted, DiskAction::Mounted];
+        let wipes = actions.into_iter().flat_map(|action| self.steps_with(action.word()));
         let in_time = wipes.filter(|step| step.periods.iter().any(|period| time.contains(&period.start)));
         in_time.flat_map(|step| step.nodes.clone()).collect()
     }

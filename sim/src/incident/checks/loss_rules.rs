@@ -5,25 +5,16 @@ use std::time::Duration;
 use swimring::Eviction;
 
 use super::circumstances::{Circumstances, is_serving};
-use super::limits;
+use super::{limits, rollbacks, slow_disks};
 use crate::incident::anomalies::{CLOCK_SKEW, Miss};
 use crate::incident::findings::Rule;
-use crate::incident::history::{DiskLoss, NEVER, Nodes, Operation, Period, Process, Snapshot, overlap};
+use crate::incident::history::{DiskLoss, NEVER, Nodes, Operation, Period, Process, SetAside, Snapshot, overlap};
 use crate::incident::script::{Kind, Verb};
 use crate::incident::settings::lifetime;
 
 const SAVED_WITHIN: Duration = Duration::from_secs(1);
 /// A store keeps the tombstone of a deletion for this long, however many it has.
 const TOMBSTONE_LASTS: Duration = Duration::from_secs(120);
-
-/// Whether a holder of a key has crashed before it had saved a write, and new processes have then gone on from their files.
-pub(super) fn has_resumed_without(run: &Circumstances<'_>, key: usize, write: &Operation, period: &Period) -> bool {
-    let may_resume = run.settings.has_majority_rule && run.settings.saves && !run.settings.syncs;
-    let unsaved = run.lost_in(&(write.time.start..write.time.end + SAVED_WITHIN));
-    let is_unsaved =
-        run.holders_in(&write.time, key).iter().any(|holders| holders.iter().any(|holder| unsaved.contains(holder)));
-    may_resume && is_unsaved && run.has_resumed(period)
-}
 
 /// A missed write, with all that the rules ask about it.
 pub(super) struct Case<'a> {
@@ -52,7 +43,8 @@ impl<'a> Case<'a> {
     }
 
     pub(super) fn rule(&self) -> Option<Rule> {
-        let of_all_modes = || self.rule_of_lost_holders().or_else(|| self.rule_of_operators());
+        let of_all_modes =
+            || self.rule_of_late_volumes().or_else(|| self.rule_of_lost_holders()).or_else(|| self.rule_of_operators());
         if self.run.settings.has_majority_rule {
             return of_all_modes().or_else(|| self.rule_of_waiting_arcs()).or_else(|| self.rule_of_new_seeds());
         }
@@ -78,9 +70,6 @@ impl<'a> Case<'a> {
 
     /// Whether the write stays lost although these nodes are back, and no other write has replaced it meanwhile.
     fn has_failed_to_return_with(&self, nodes: &Nodes) -> bool {
-        // No later value names a deletion, an update of a number, or a lock that has expired.
-        let leaves_trace =
-            self.write.verb != Verb::Delete && !matches!(self.kind, Kind::Counter | Kind::Stock | Kind::Lock);
         let later = self.run.history.during(&(self.reader.time.end..self.run.history.end));
         let is_back = |now: &&Snapshot| now.is_settled && nodes.iter().any(|node| now.nodes[*node].process.exists());
         let Some(back) = later.iter().find(is_back) else { return false };
@@ -91,7 +80,7 @@ impl<'a> Case<'a> {
             let is_meanwhile = self.write.time.start <= rival.time.end && rival.time.start < until;
             number != self.miss.write && rival.may_have_written() && is_meanwhile && !has_known
         });
-        self.miss.is_loss && leaves_trace && !is_replaced
+        self.miss.is_loss && self.leaves_trace() && !is_replaced
     }
 
     /// A write without an answer may take effect at any later time.
@@ -186,6 +175,9 @@ impl<'a> Case<'a> {
         if !self.reader.is_done() && !self.run.last().nodes.iter().any(|node| node.is_ready && is_serving(node)) {
             return Some(Rule::AwaitsMembers);
         }
+        if self.run.sets_files_aside() {
+            return self.rule_of_rollbacks();
+        }
         self.run.has_given_up(&self.unseen).then_some(Rule::GivenUp)
     }
 
@@ -197,10 +189,10 @@ impl<'a> Case<'a> {
         let all_holders = |lacks_it: &dyn Fn(usize) -> bool| {
             lost.iter().any(|holders| holders.iter().all(|holder| lacks_it(*holder)))
         };
-        let unsaved = self.run.lost_in(&(self.write.time.start..self.write.time.end + SAVED_WITHIN));
-        let is_gone = |holder| !self.run.settings.syncs && unsaved.contains(&holder) || self.has_lost_files(holder);
+        let is_gone = |holder| self.lacks_on_disk(holder);
         let is_away = |holder: usize| {
-            self.run.around(&self.reader.time).iter().any(|snapshot| !is_serving(&snapshot.nodes[holder]))
+            let mut states = self.run.around(&self.reader.time).iter().map(|snapshot| &snapshot.nodes[holder]);
+            states.any(|node| !is_serving(node) || node.lacks_volume())
         };
         let may_serve_in_gap = !self.run.settings.has_majority_rule || !self.reader.is_done();
         if self.write.verb == Verb::Delete && self.may_be_refilled() {
@@ -215,20 +207,70 @@ impl<'a> Case<'a> {
         }
     }
 
-    /// Without `--save-sync`, the files of a node that has crashed prove nothing. Its arcs wait for their other holders,
-    /// unless most nodes have crashed.
+    /// Without `--save-sync`, the files of a node that has crashed prove nothing. Its arcs wait for their other holders.
     fn rule_of_waiting_arcs(&self) -> Option<Rule> {
-        if self.run.settings.syncs || !self.run.settings.saves {
+        if self.run.settings.syncs || !self.run.settings.saves || self.reader.is_done() {
             return None;
         }
-        if !self.reader.is_done() {
-            let is_gone =
-                |holder: &usize| self.has_lost_files(*holder) || !self.run.last().nodes[*holder].process.exists();
-            let lacks_holder =
-                self.run.lost_holders(&self.unseen, self.key).iter().any(|holders| holders.iter().any(is_gone));
-            return (self.reader.is_in_gap && lacks_holder).then_some(Rule::Gap);
+        let is_gone = |holder: &usize| self.has_lost_files(*holder) || self.stays_away(*holder);
+        let lacks_holder =
+            self.run.lost_holders(&self.unseen, self.key).iter().any(|holders| holders.iter().any(is_gone));
+        (self.reader.is_in_gap && lacks_holder).then_some(Rule::Gap)
+    }
+
+    /// An interim cluster lacks the real values, and its own writes give way. No write of the real cluster may be lost.
+    fn rule_of_late_volumes(&self) -> Option<Rule> {
+        let is_only_hidden = !self.miss.is_loss && self.run.has_interim_cluster(&self.reader.time);
+        let gives_way = self.run.has_interim_cluster(&self.write.time)
+            && (!self.run.sets_files_aside() || self.is_set_aside() || self.is_on_no_present_disk());
+        (is_only_hidden || gives_way).then_some(Rule::LateVolumes)
+    }
+
+    fn rule_of_rollbacks(&self) -> Option<Rule> {
+        if !self.run.may_roll_back(&self.unseen) || !self.reader.is_done() {
+            return None;
         }
-        has_resumed_without(self.run, self.key, self.write, &self.unseen).then_some(Rule::MostCrashed)
+        let is_only_hidden = !self.miss.is_loss && self.run.may_roll_back(&self.reader.time);
+        if is_only_hidden || self.is_set_aside() {
+            return Some(Rule::SetAside);
+        }
+        self.is_on_no_present_disk().then_some(Rule::GivenUp)
+    }
+
+    /// Whether a file or a later value names the write. None names a deletion, an update of a number, or an expired lock.
+    fn leaves_trace(&self) -> bool {
+        self.write.verb != Verb::Delete && !matches!(self.kind, Kind::Counter | Kind::Stock | Kind::Lock)
+    }
+
+    fn is_set_aside(&self) -> bool {
+        let holders = self.run.holders_in(&self.unseen, self.key);
+        let has_write = |files: &&SetAside| {
+            if self.leaves_trace() {
+                return files.kept.contains(&self.miss.write);
+            }
+            self.unseen.start < files.time.start && holders.iter().any(|holders| holders.contains(&files.node))
+        };
+        self.run.history.set_aside.iter().filter(has_write).any(|files| rollbacks::are_kept(self.run, files))
+    }
+
+    /// Whether no holder could set the write aside, because each lacks it or has not returned.
+    fn is_on_no_present_disk(&self) -> bool {
+        let cannot_tell = |holder: &usize| self.lacks_on_disk(*holder) || self.stays_away(*holder);
+        let mut holders = self.run.lost_holders(&self.unseen, self.key);
+        holders.extend(self.run.holders_in(&self.write.time, self.key));
+        holders.iter().any(|holders| holders.iter().all(cannot_tell))
+    }
+
+    fn stays_away(&self, node: usize) -> bool {
+        let at_end = &self.run.last().nodes[node];
+        !at_end.process.exists() || at_end.lacks_volume()
+    }
+
+    fn lacks_on_disk(&self, holder: usize) -> bool {
+        // The write waits for the running batch, and then for its own.
+        let saved_by = self.write.time.end + SAVED_WITHIN + 2 * slow_disks::sync_time(self.run, &self.write.time);
+        let has_crashed_before = self.run.lost_in(&(self.write.time.start..saved_by)).contains(&holder);
+        !self.run.settings.syncs && has_crashed_before || self.has_lost_files(holder)
     }
 
     /// While a holder is silent, the owner puts the copy at any other node.
@@ -248,6 +290,13 @@ impl<'a> Case<'a> {
             self.run.history.disk_losses.iter().filter(|loss| loss.node == node && self.period.contains(&loss.at));
         // A collection is saved in parts, so it can be lost although the part with this write is readable.
         losses.any(|loss| !loss.kept.contains(&self.miss.write) || matches!(self.kind, Kind::List | Kind::Transfer))
+            || self.is_below_mount_point(node)
+    }
+
+    /// Whether a node has saved the write while it lacked its volume, which then hides that directory.
+    fn is_below_mount_point(&self, node: usize) -> bool {
+        let is_running_without = |now: &Snapshot| now.nodes[node].process.exists() && now.nodes[node].lacks_volume();
+        self.run.around(&self.write.time).iter().any(is_running_without) && !self.run.last().nodes[node].lacks_volume()
     }
 
     /// Whether files were spoilt, and the cluster has served without the tombstone.

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::circumstances::{Circumstances, Phase, is_serving};
+use super::slow_disks;
 use crate::incident::anomalies::SNAPSHOT_DELAY;
 use crate::incident::findings::{Findings, Property};
 use crate::incident::history::{NodeState, Nodes, Outcome, Period, Process, Snapshot, overlap};
@@ -36,7 +37,7 @@ impl Voters {
     fn at(run: &Circumstances<'_>, at: Duration) -> Self {
         let settled =
             run.history.periods(|snapshot| snapshot.is_settled).into_iter().filter(|(_, is_settled)| *is_settled);
-        let mut followed = settled.map(|(period, _)| period.start + VOTERS_FOLLOW_WITHIN..period.end.min(at));
+        let mut followed = settled.map(|(period, _)| voters_follow_by(run, &period)..period.end.min(at));
         let since = followed.rfind(|period| period.start <= period.end).map_or(Duration::ZERO, |period| period.start);
         let mut voters =
             Self { certain: run.history.all_nodes(), possible: Nodes::new(), wiped: run.wiped_in(since..=at) };
@@ -65,11 +66,16 @@ impl Voters {
     }
 }
 
+fn voters_follow_by(run: &Circumstances<'_>, settled: &Period) -> Duration {
+    let usual = settled.start..settled.start + VOTERS_FOLLOW_WITHIN;
+    usual.end + slow_disks::failover_delay(run, &usual)
+}
+
 pub(super) fn check(run: &Circumstances<'_>, findings: &mut Findings) {
     for phase in run.phases.iter().filter(|phase| phase.has_faults()) {
         let second_cluster = run.second_clusters.iter().find(|second| overlap(second, &phase.period));
         let late = phase.period.start + STOPS_WITHIN..second_cluster.map_or(phase.period.end, |second| second.start);
-        if !late.is_empty() && !run.has_given_up_in_episode(&late) {
+        if !late.is_empty() && !run.has_given_up_in_episode(&late) && !run.has_interim_cluster(&late) {
             check_sides(run, phase, &late, findings);
         }
     }
@@ -81,7 +87,7 @@ fn check_votes(run: &Circumstances<'_>, findings: &mut Findings) {
     let ready_if_settled =
         |now: &Snapshot| now.nodes_with(|node| now.is_settled && node.is_ready && !node.is_bystander);
     for (period, ready) in run.history.periods(ready_if_settled) {
-        let due = period.start + VOTERS_FOLLOW_WITHIN;
+        let due = voters_follow_by(run, &period);
         if ready.is_empty() || period.end <= due {
             continue;
         }
@@ -148,6 +154,9 @@ fn check_stops(run: &Circumstances<'_>, side: &Nodes, late: &Period, findings: &
 
 /// Only the voters of a side that reach all others well have to be ready.
 fn check_serves(run: &Circumstances<'_>, phase: &Phase, side: &Nodes, voters: &Nodes, findings: &mut Findings) {
+    if slow_disks::may_withhold_keys(run, &phase.period) {
+        return;
+    }
     let due = phase.period.start + run.settings.detection..phase.period.end;
     let reaches = |one: usize, other: usize| {
         let links = &phase.nodes[one].1;

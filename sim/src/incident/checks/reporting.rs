@@ -4,15 +4,16 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::circumstances::{Circumstances, Phase};
-use super::limits;
 use super::values::Judged;
+use super::{limits, slow_disks};
 use crate::incident::anomalies::SNAPSHOT_DELAY;
 use crate::incident::findings::{Findings, Property, Rule};
-use crate::incident::history::{Operation, Period, Status, overlap};
+use crate::incident::history::{Operation, Period, SetAside, Snapshot, Status, overlap};
 use crate::incident::script::Verb;
 
 /// The kinds of problems that tell of missing values.
 const ABOUT_VALUES: [&str; 2] = ["gaps", "values_lost"];
+const ABOUT_FILES: &str = "files_set_aside";
 /// Failures this close before and after a status show that keys were unreachable when it was asked.
 const CLOSE: Duration = Duration::from_secs(3);
 
@@ -25,7 +26,22 @@ pub(super) fn check(run: &Circumstances<'_>, judged: &[Judged], findings: &mut F
     }
     for status in &run.history.statuses {
         check_unreachable(run, status, findings);
+        check_set_aside(run, status, findings);
     }
+}
+
+fn check_set_aside(run: &Circumstances<'_>, status: &Status, findings: &mut Findings) {
+    let is_due = |files: &&SetAside| {
+        let is_reachable = |now: &Snapshot| now.is_settled && now.nodes[files.node].process.exists();
+        files.time.start < status.time.start
+            && status.time.end < files.time.end
+            && run.around(&status.time).iter().all(is_reachable)
+    };
+    let Some(files) = run.history.set_aside.iter().find(is_due) else { return };
+    let tells = status.problems.iter().any(|kind| kind == ABOUT_FILES);
+    findings.check(Property::StatusTells, status.time.end, tells, || {
+        format!("{} has set files aside, and the status says: {}", run.history.name(files.node), status.summary)
+    });
 }
 
 fn check_unreachable(run: &Circumstances<'_>, status: &Status, findings: &mut Findings) {
@@ -49,7 +65,9 @@ fn check_unreachable(run: &Circumstances<'_>, status: &Status, findings: &mut Fi
     if !status.problems.is_empty() {
         return findings.pass(Property::StatusTells);
     }
-    findings.classify(Property::StatusTells, status.time.end, has_poor_links(phase).then_some(Rule::PoorLink), || {
+    let of_slow_disk = slow_disks::may_go_unnoticed(run, &close).then_some(Rule::SlowDisk);
+    let rule = has_poor_links(phase).then_some(Rule::PoorLink).or(of_slow_disk);
+    findings.classify(Property::StatusTells, status.time.end, rule, || {
         format!("keys are unreachable at {}, and its status says: {}", run.history.name(status.node), status.summary)
     });
 }
@@ -82,7 +100,7 @@ impl Aftermath<'_> {
         let is_loss = |judged: &&Judged| {
             let is_now = self.shows_now(judged);
             let is_told = match judged.rule {
-                Some(Rule::HoldersLost | Rule::Gap | Rule::MostCrashed) => true,
+                Some(Rule::HoldersLost | Rule::Gap) => true,
                 Some(Rule::LastSecond) => self.run.settings.has_majority_rule,
                 _ => false,
             };

@@ -4,6 +4,7 @@ use self::story::{N1, N2, N3, N4, N5, Story};
 use crate::incident::findings::{Property, Rule};
 use crate::incident::history::{Outcome, Task};
 
+mod disks;
 mod episodes;
 mod limits;
 mod rules;

@@ -202,8 +202,8 @@ fn check_order(run: &Circumstances<'_>, key: usize, kind: Kind, findings: &mut F
 
 fn rule_for_disorder(run: &Circumstances<'_>, key: usize, operation: &Operation) -> Option<Rule> {
     let period = run.since_settled_read(key, operation);
-    if run.has_second_cluster(&period) {
-        return Some(Rule::NewSeeds);
+    if let Some(rule) = run.rule_of_second_history(&period) {
+        return Some(rule);
     }
     let has_lost_files =
         |holder: usize| run.history.disk_losses.iter().any(|loss| loss.node == holder && period.contains(&loss.at));

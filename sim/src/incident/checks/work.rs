@@ -1,7 +1,6 @@
 //! Shards, tasks for keys, jobs, effects and messages run, and run once.
 
 use super::circumstances::Circumstances;
-use super::loss_rules::has_resumed_without;
 use crate::incident::application::inbox_of;
 use crate::incident::findings::{Findings, Property, Rule};
 use crate::incident::history::{Operation, Period, Run, Task};
@@ -70,6 +69,7 @@ fn rule_of_sides(run: &Circumstances<'_>, period: &Period) -> Option<Rule> {
         .then_some(Rule::BothSides)
         .or(has_given_up.then_some(Rule::GivenUp))
         .or(run.has_second_cluster(period).then_some(Rule::NewSeeds))
+        .or(run.has_interim_cluster(period).then_some(Rule::LateVolumes))
 }
 
 fn check_single(run: &Circumstances<'_>, runs: &[&Run], findings: &mut Findings) {
@@ -109,9 +109,8 @@ fn rule_for_message(run: &Circumstances<'_>, keys: [usize; 2], write: &Operation
     // A gap can outlast the episode that has opened it.
     let since_whole = run.last_whole_before(since.start)..since.end;
     let has_lost_holders = keys.iter().any(|key| !run.lost_holders(&since_whole, *key).is_empty());
-    let is_unsaved = keys.iter().any(|key| has_resumed_without(run, *key, write, &since));
     rule_of_sides(run, &since)
         .or(has_lost_holders.then_some(Rule::HoldersLost))
-        .or(is_unsaved.then_some(Rule::MostCrashed))
+        .or(run.rule_of_second_history(&since))
         .or(run.settings.has_small_stores.then_some(Rule::StoreFull))
 }

@@ -6,6 +6,8 @@ use super::{Draft, Mode, who};
 use crate::incident::script::words::time;
 use crate::incident::script::{Kind, Who};
 
+mod volumes;
+
 /// With the preset `lan`, in milliseconds: a probe, a suspicion, a death, the lease of a majority and its takeover, a
 /// hand-over, and the wait for seeds.
 const TIMEOUTS_MS: [u64; 7] = [500, 1_500, 3_000, 4_000, 5_000, 10_000, 20_000];
@@ -37,6 +39,9 @@ pub(super) fn draw(draft: &mut Draft, mode: Mode) {
     generator.add_workload();
     generator.add_faults();
     generator.add_node_without_rule();
+    if mode == Mode::Synced {
+        generator.add_disk_trouble();
+    }
 }
 
 impl Generator<'_> {

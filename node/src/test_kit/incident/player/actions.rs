@@ -6,7 +6,7 @@ use swimring_membership::Rng;
 use tokio::time::timeout;
 
 use super::{Player, files};
-use crate::test_kit::incident::history::{DiskLoss, Nodes, Process};
+use crate::test_kit::incident::history::{DiskLoss, Nodes, Process, Volume};
 use crate::test_kit::incident::script::{Action, Command, DiskAction, Link, Who};
 use crate::test_kit::links::{Rule, RuleId};
 
@@ -31,6 +31,7 @@ impl Player<'_> {
             Action::Disk(action, who) => {
                 self.select(who, random).into_iter().filter(|node| self.change_disk(*action, *node, random)).collect()
             }
+            Action::SlowDisk { who, sync_time } => self.slow_disks(self.select(who, random), *sync_time),
             Action::Clock { who, ahead_ms } => self.set_clocks(self.select(who, random), *ahead_ms),
             Action::Run(command, who) => self.run(*command, self.select(who, random)).await,
             Action::Load(load) => {
@@ -61,6 +62,7 @@ impl Player<'_> {
                     self.sim.fail_disk(node, None);
                 }
             }
+            Action::SlowDisk { .. } => _ = self.slow_disks(nodes, Duration::ZERO),
             Action::Clock { .. } => _ = self.set_clocks(nodes, 0),
             other => unreachable!("`{other}` takes no time"),
         }
@@ -93,13 +95,31 @@ impl Player<'_> {
         nodes
     }
 
+    fn slow_disks(&self, nodes: Nodes, sync_time: Duration) -> Nodes {
+        for node in &nodes {
+            self.sim.slow_disk(*node, sync_time);
+        }
+        nodes
+    }
+
     /// Returns whether it could. Only the files of a node that does not run can be changed.
     fn change_disk(&self, action: DiskAction, node: usize, random: &mut Rng) -> bool {
-        let saved = self.sim.saved_files(node);
+        let disk = self.sim.disk(node);
+        let saved = disk.saved_files();
         match action {
             DiskAction::Full | DiskAction::ReadOnly => self.sim.fail_disk(node, action.fault()),
             DiskAction::Backup => _ = self.backups.lock().insert(node, saved),
+            DiskAction::Snapshot => disk.take_snapshot(),
             _ if self.sim.numbers().contains(&node) || self.starting.lock().contains(&node) => return false,
+            DiskAction::Unmounted => return disk.unmount(Volume::Absent),
+            DiskAction::ValuesUnmounted => return disk.unmount(Volume::ValuesAbsent),
+            DiskAction::Mounted => return disk.mount(),
+            DiskAction::Restored => {
+                if !disk.restore_snapshot() {
+                    return false;
+                }
+                self.record_disk_loss(node);
+            }
             DiskAction::Wiped => {
                 self.sim.shared().lock().slots[node].disk = Default::default();
                 self.record_disk_loss(node);
@@ -140,7 +160,9 @@ impl Player<'_> {
         let task = match command {
             Command::Status => return self.stage.ask_status(number, false).await,
             Command::Resume => {
-                return node.values.store().is_some_and(|store| store.is_awaiting_nodes() && store.resume());
+                let Some(store) = node.values.store() else { return false };
+                let awaits_holders = node.host.calls().majority.is_some() && !store.gap_members().is_empty();
+                return (store.is_awaiting_nodes() || awaits_holders) && store.resume();
             }
             Command::ResetMajority => self.sim.spawn_on(number, async move { node.reset_majority().await }),
             Command::GiveUp => self.sim.spawn_on(number, async move {

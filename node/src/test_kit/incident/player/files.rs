@@ -66,6 +66,15 @@ fn blocks(bytes: &[u8]) -> Vec<Range<usize>> {
 
 /// The writes that a starting node finds in these files.
 pub(super) fn writes_in(files: &Files) -> BTreeSet<usize> {
-    let read = files.iter().filter(|(name, _)| is_read(name));
-    read.flat_map(|(_, bytes)| blocks(bytes).into_iter().flat_map(|block| marks_in(&bytes[block]))).collect()
+    writes_in_those(files, is_read)
+}
+
+/// The writes in the files that were set aside together with this one.
+pub(super) fn writes_set_aside(files: &Files, path: &str) -> BTreeSet<usize> {
+    writes_in_those(files, |name| name.rsplit('.').next() == path.rsplit('.').next())
+}
+
+fn writes_in_those(files: &Files, is_meant: impl Fn(&str) -> bool) -> BTreeSet<usize> {
+    let meant = files.iter().filter(|(name, _)| is_meant(name));
+    meant.flat_map(|(_, bytes)| blocks(bytes).into_iter().flat_map(|block| marks_in(&bytes[block]))).collect()
 }

@@ -10,8 +10,8 @@ use swimring_ring::Ring;
 use tokio::time::{sleep, timeout};
 
 use super::actions::COMMAND_TIMEOUT;
-use super::{POLL_EVERY, Stage};
-use crate::test_kit::incident::history::{Key, Links, NodeState, Process, Snapshot, Status};
+use super::{POLL_EVERY, Stage, files};
+use crate::test_kit::incident::history::{Key, Links, NEVER, NodeState, Process, SetAside, Snapshot, Status};
 use crate::test_kit::incident::script::Script;
 use crate::test_kit::sim::{is_refused, unsettled};
 use crate::{Store, Swimring, View};
@@ -44,6 +44,9 @@ impl Stage {
         if !self.has_begun() {
             return;
         }
+        for number in self.sim.numbers() {
+            self.record_set_aside(number);
+        }
         let count = self.sim.shared().lock().slots.len();
         let nodes: Vec<NodeState> = (0..count).map(|number| self.state_of(number, count)).collect();
         let running: Vec<Swimring> = self.sim.numbers().into_iter().map(|number| self.sim.node(number)).collect();
@@ -58,11 +61,26 @@ impl Stage {
         history.end = at;
     }
 
+    fn record_set_aside(&self, node: usize) {
+        let report = self.sim.node(node).values.store().and_then(Store::saving_report);
+        let Some(report) = report.filter(|report| !report.is_loading) else { return };
+        let mut paths = BTreeSet::from_iter(report.set_aside.into_iter().map(|files| files.path));
+        let now = self.now();
+        for known in self.history().set_aside.iter_mut().filter(|known| known.node == node) {
+            known.time.end = if paths.remove(&known.path) { NEVER } else { known.time.end.min(now) };
+        }
+        for path in paths {
+            let kept = files::writes_set_aside(&self.sim.saved_files(node), &path);
+            self.history().set_aside.push(SetAside { node, path, time: now..NEVER, kept });
+        }
+    }
+
     fn state_of(&self, number: usize, count: usize) -> NodeState {
         let process = self.sim.shared().lock().slots[number].process();
         let links = self.sim.shared().network.links(|links| links.of(number, count));
+        let disk = self.sim.disk(number);
         if !process.exists() {
-            return NodeState { process, links, ..NodeState::default() };
+            return NodeState { process, links, volume: disk.volume(), ..NodeState::default() };
         }
         let node = self.sim.node(number);
         let view = node.view();
@@ -84,6 +102,9 @@ impl Stage {
             has_gap: store.is_some_and(|store| !store.gap_members().is_empty()),
             awaits_nodes: store.is_some_and(Store::is_awaiting_nodes),
             has_dropped_tombstones: store.is_some_and(|store| store.dropped_tombstones().deletions > 0),
+            era: view.agreement().and_then(|agreement| Some(agreement.lists.as_ref()?.era())),
+            volume: disk.volume(),
+            sync_time: disk.sync_time(),
         }
     }
 
@@ -177,5 +198,7 @@ fn is_settled(states: &[NodeState], running: &[Swimring]) -> bool {
             && state.ring == ring
             && !state.awaits_nodes
     };
-    existing.all(is_well) && running.iter().all(|node| unsettled(node, running).is_none())
+    existing.all(is_well)
+        && !states.iter().any(NodeState::lacks_volume)
+        && running.iter().all(|node| unsettled(node, running).is_none())
 }

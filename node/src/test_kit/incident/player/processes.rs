@@ -60,10 +60,6 @@ impl Player<'_> {
         }
     }
 
-    fn disk(&self, node: usize) -> Disk {
-        self.sim.shared().lock().slots[node].disk.clone()
-    }
-
     async fn crash(&self, nodes: &Nodes) {
         join_all(self.those_for(ProcessAction::Crash, nodes).into_iter().map(|node| self.sim.kill(node))).await;
         self.record_unsaved(nodes);
@@ -75,17 +71,17 @@ impl Player<'_> {
     }
 
     fn record_unsaved(&self, ended: &Nodes) {
-        for node in ended.iter().filter(|node| self.disk(**node).has_failed_last_write()) {
+        for node in ended.iter().filter(|node| self.sim.disk(**node).has_failed_last_write()) {
             self.record_disk_loss(*node);
         }
     }
 
     async fn cut_power(&self, nodes: &Nodes) {
-        let disks: Vec<Disk> = nodes.iter().map(|node| self.disk(*node)).collect();
+        let disks: Vec<Disk> = nodes.iter().map(|node| self.sim.disk(*node)).collect();
         for disk in &disks {
             disk.fail_power_in_next_write(self.sim.random());
         }
-        let latest = Instant::now() + WRITE_AWAITED;
+        let latest = Instant::now() + WRITE_AWAITED + disks.iter().map(Disk::sync_time).max().unwrap_or_default();
         while disks.iter().all(Disk::has_power) && Instant::now() < latest {
             sleep(STEP).await;
         }

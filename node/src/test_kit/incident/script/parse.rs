@@ -29,7 +29,7 @@ const USAGES: [(&str, &str); 10] = [
         "link",
         "link [loss=P%] [latency=T] [dup=P%] [mtu=N] [port=calls|gossip] [of WHO | between WHO WHO | from WHO to WHO]",
     ),
-    ("disk", "disk WHO FAULT"),
+    ("disk", "disk WHO FAULT|slow=T"),
     ("clock", "clock WHO ahead=T|behind=T"),
     ("run", "run COMMAND at WHO"),
     ("load", "load rate=N [ops=read,update,put,delete] [writers=WHO] [churn=N]"),
@@ -278,6 +278,8 @@ fn action(words: &[&str]) -> Parsed<Action> {
         (["oneway", from, "->", to], _) => Action::Link(Link { is_one_way: true, ..Link::cut(who(from)?, who(to)?) }),
         (["firewall", at, _], Some(("port", port))) => Action::Link(Link::firewall(who(at)?, port.parse()?)),
         (["link", rest @ ..], _) => Action::Link(link(rest)?),
+        (["disk", of, _], Some(("slow", time))) => Action::SlowDisk { who: who(of)?, sync_time: sync_time(time)? },
+        (["disk", _, "slow"], _) => return Err("say how long a sync takes, such as `slow=900ms`".into()),
         (["disk", of, action], _) => Action::Disk(action.parse()?, who(of)?),
         (["clock", of, _], Some(("ahead", by))) => Action::Clock { who: who(of)?, ahead_ms: milliseconds(by)? },
         (["clock", of, _], Some(("behind", by))) => Action::Clock { who: who(of)?, ahead_ms: -milliseconds(by)? },
@@ -288,6 +290,10 @@ fn action(words: &[&str]) -> Parsed<Action> {
         ([_, of], _) => Action::Process(first.parse().map_err(|_| usage(first))?, who(of)?),
         _ => return Err(usage(first)),
     })
+}
+
+fn sync_time(text: &str) -> Parsed<Duration> {
+    delay(text).and_then(|_| time_within("a sync", text, Duration::from_millis(1)..=60 * SECOND))
 }
 
 fn load(words: &[&str]) -> Parsed<Load> {

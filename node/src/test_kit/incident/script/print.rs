@@ -83,6 +83,7 @@ impl Display for Action {
             Self::Link(link) => link.fmt(f),
             Self::Process(action, who) => write!(f, "{} {who}", action.word()),
             Self::Disk(action, who) => write!(f, "disk {who} {}", action.word()),
+            Self::SlowDisk { who, sync_time } => write!(f, "disk {who} slow={}", time(*sync_time)),
             Self::Clock { who, ahead_ms } => {
                 let direction = if *ahead_ms < 0 { "behind" } else { "ahead" };
                 write!(f, "clock {who} {direction}={}", time(Duration::from_millis(ahead_ms.unsigned_abs())))

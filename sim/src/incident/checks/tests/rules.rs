@@ -106,13 +106,11 @@ fn a_crash_of_all_nodes_loses_only_the_last_second() {
 }
 
 #[test]
-fn a_majority_that_has_crashed_goes_on_without_its_last_second_unless_it_syncs() {
-    let resumed = |flags| {
-        let crashed = Story::of(&format!("{MAJORITY} {flags}")).at(10).update(N1, "a").crash(&[N1, N3]);
-        crashed.at(13).crash(&[N2]).start(&[N1, N3]).settle().at(20)
-    };
-    resumed("--save /values").read(N1, "").assert_allowed_by(Rule::MostCrashed);
-    resumed("--save /values --save-sync").read(N1, "").assert_violates(Property::Linearizable);
+fn a_majority_that_has_crashed_waits_for_the_holder_with_its_last_second() {
+    let crashed = Story::of(&format!("{MAJORITY} --save /values")).at(10).update(N1, "a").crash(&[N1, N3]);
+    let restarted = crashed.at(13).crash(&[N2]).start(&[N1, N3]).settle().at(20);
+    restarted.clone().fail(N1, Outcome::MayBeMissing).in_gap().assert_allowed_by(Rule::Gap);
+    restarted.read(N1, "").assert_violates(Property::Linearizable);
 }
 
 #[test]

@@ -10,7 +10,7 @@ use crate::incident::checks::check;
 use crate::incident::findings::{Findings, Property, Rule};
 use crate::incident::history::{
     DiskLoss, Found, History, Key, Links, NEVER, NodeState, Nodes, Operation, Outcome, Period, PlayedStep, Process,
-    Run, Snapshot, Status, Task,
+    Run, SetAside, Snapshot, Status, Task,
 };
 use crate::incident::script::{Kind, Script, Verb};
 use crate::incident::settings::Settings;
@@ -109,7 +109,9 @@ impl Story {
     }
 
     fn replace_processes(self, nodes: &[usize], process: Process) -> Self {
-        self.change(nodes, |node| *node = NodeState { process, links: node.links.clone(), ..NodeState::default() })
+        self.change(nodes, |node| {
+            *node = NodeState { process, links: node.links.clone(), volume: node.volume, ..NodeState::default() }
+        })
     }
 
     pub(super) fn crash(self, nodes: &[usize]) -> Self {
@@ -165,6 +167,7 @@ impl Story {
         for member in members {
             let node = &mut self.cluster.nodes[*member];
             node.is_ready = true;
+            node.era = node.era.or(self.settings.has_majority_rule.then_some(0));
             node.has_vote = true;
             node.voters = members.len();
             node.present = members.clone();
@@ -177,6 +180,19 @@ impl Story {
     pub(super) fn spoil_files(mut self, nodes: &[usize]) -> Self {
         let at = self.next_period().start;
         self.history.disk_losses.extend(nodes.iter().map(|&node| DiskLoss { node, at, kept: [].into() }));
+        self
+    }
+
+    /// The node reports files with these writes.
+    pub(super) fn set_aside(mut self, node: usize, writes: &str) -> Self {
+        let time = self.next_period().start..NEVER;
+        let kept = writes.chars().map(|write| self.writes[&write]).collect();
+        self.history.set_aside.push(SetAside { node, path: "files".into(), time, kept });
+        self
+    }
+
+    pub(super) fn remove_those_files(mut self) -> Self {
+        self.history.set_aside.last_mut().unwrap().time.end = self.now;
         self
     }
 
