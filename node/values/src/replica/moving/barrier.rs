@@ -235,7 +235,9 @@ impl<W> Moving<W> {
             _ => Return::Awaited,
         };
         self.outages.note_restored(now, stored.time(now), &view.ring, return_of);
-        if let Some(common) = self.common_seeds() {
+        // Owners that take no part in the barrier, as under epochs, await no seeds.
+        let has_owners = view.ring.members().iter().any(|member| member.weight > 0);
+        if let Some(common) = self.common_seeds().or(has_owners.then(Seeds::new)) {
             let has_joined = |seed| view.present().any(|member| member.address == Some(seed) && !member.joins);
             self.outages.silent_seeds().retain(|seed| common.contains(seed) && !has_joined(*seed));
         }
