@@ -13,7 +13,7 @@ use super::notes::Moment;
 use crate::replica::outages::Losses;
 use crate::replica::outages::gaps::{Lost, OutageReport};
 use crate::replica::stored::log::Checkpoint;
-use crate::replica::stored::past::{Coverage, History};
+use crate::replica::stored::past::{Coverage, Downtime, History};
 
 /// How long to wait for members whose values all have copies at those that are there. They may have later ones.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -56,6 +56,9 @@ pub(crate) struct StartStatus {
     pub(crate) is_earlier: bool,
     #[serde(skip)]
     pub(crate) addendum: Addendum,
+    /// Since 0.1.5. If there is one, it follows the facts of the files.
+    #[serde(skip)]
+    pub(crate) downtime: Option<Downtime>,
 }
 
 /// What follows a [`StartStatus`] since 0.1.3. The facts of its files come next, and a later release may append more.
@@ -73,13 +76,18 @@ impl StartStatus {
         let facts: Vec<&Facts> = self.saved.iter().map(|saved| &saved.facts).collect();
         let mut bytes = Vec::new();
         codec::encode(&(self, &self.addendum, facts), &mut bytes);
+        if self.downtime.is_some() {
+            codec::encode(&self.downtime, &mut bytes);
+        }
         bytes
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
         let (mut status, rest): (Self, _) = codec::decode_long_prefix(bytes).ok()?;
-        let (addendum, facts): (Addendum, Vec<Facts>) = codec::decode_long(rest).unwrap_or_default();
+        let ((addendum, facts), rest): ((Addendum, Vec<Facts>), _) =
+            codec::decode_long_prefix(rest).unwrap_or_default();
         status.addendum = addendum;
+        status.downtime = codec::decode_long(rest).unwrap_or_default();
         for (saved, facts) in status.saved.iter_mut().zip(facts) {
             saved.facts = facts;
         }
@@ -133,6 +141,8 @@ pub(crate) struct Resumption {
     pub(super) complete_until: u64,
     /// Of this node's own files. `None`: it has none, or they lack values.
     pub(super) coverage: Option<Coverage>,
+    /// `None` after a forced start: the absent members may have gone on.
+    pub(super) downtime: Option<Downtime>,
     pub(super) losses: Losses,
     /// The members that the latest files name, and whose own files are not there, not whole or not current.
     pub(crate) lacking: BTreeMap<NodeId, String>,
@@ -160,6 +170,12 @@ impl Resumption {
             }
         }
         losses
+    }
+
+    /// Notes that the whole cluster starts now.
+    fn end_downtime(&mut self) {
+        let downtime = Downtime { from: self.served_until, until: self.time_of_files.max(self.time_of_others) };
+        self.downtime = (self.served_until > 0).then_some(downtime);
     }
 
     /// Whether a member owned keys when the cluster stopped.
@@ -297,7 +313,7 @@ impl Start {
         is_forced: bool,
     ) -> Result<Resumption, Awaited> {
         let round = Round { own, answers };
-        let resumption = self.resumption(&round);
+        let mut resumption = self.resumption(&round);
         if is_forced {
             return Ok(resumption);
         }
@@ -305,6 +321,7 @@ impl Start {
         if !round.is_running() {
             self.await_members(now, &round, &resumption)?;
             self.await_files(&round, &resumption)?;
+            resumption.end_downtime();
         } else if has_doubtful_files && !round.knows_gaps() || self.may_overlook_a_member(&round) {
             return Err(Awaited::Answers);
         }
@@ -326,6 +343,7 @@ impl Start {
             time_of_others: round.others().map(|status| status.time).max().unwrap_or(0),
             served_until: round.served_until(),
             time_of_files: if round.is_running() { saved_at } else { saved_at.max(round.estimate_time()) },
+            downtime: round.others().filter_map(|status| status.downtime).max_by_key(|downtime| downtime.until),
             ..Resumption::default()
         };
         for saved in round.files() {
@@ -355,7 +373,9 @@ impl Start {
         let lost_at = resumption.losses.outages.iter().filter_map(|outage| outage.heard_at(me));
         let was_needed_at_stop = resumption.lacking.contains_key(&me) && resumption.has_owned_keys(me);
         let mut needed = lost_at.chain(was_needed_at_stop.then_some(resumption.served_until));
-        needed.all(|time| !own.facts.coverage.ends_before(time)).then_some(own.facts.coverage)
+        // The last process may have crashed while the cluster was starting, before its first checkpoint.
+        let coverage = resumption.downtime.map_or(own.facts.coverage, |downtime| downtime.extend(own.facts.coverage));
+        needed.all(|time| !coverage.ends_before(time)).then_some(coverage)
     }
 
     fn id_of(&self, name: &str) -> Option<NodeId> {
@@ -512,6 +532,32 @@ mod tests {
     }
 
     #[test]
+    fn files_do_not_age_while_the_whole_cluster_is_down() {
+        const SECOND: u64 = 1_000_000_000;
+        let files = |node, until_s: u64| Saved {
+            facts: Facts { coverage: Coverage::until(until_s * SECOND), ..Facts::default() },
+            ..saved(node, until_s * SECOND, "ab", 1)
+        };
+        // The cluster stops at 100 s, and starts at 500 s.
+        let of_b = StartStatus { time: 500 * SECOND, saved: vec![files("b", 100)], ..StartStatus::default() };
+        let [started, _] = decide(&[files("a", 100)], &[("b".into(), Some(of_b))]);
+        let downtime = started.unwrap().downtime;
+
+        let closes_gap = |saved_at_s, lost_at_s: u64| {
+            let a = NodeId::of(&Name::new("test").unwrap(), &Name::new("a").unwrap());
+            let mut outage = OutageReport::of_unknown_ring([a].into_iter());
+            outage.note_lost(a, &Lost { name: "a".into(), life: 1, heard_at: lost_at_s * SECOND });
+            let mut of_b = StartStatus { history: OLD, downtime, ..StartStatus::default() };
+            of_b.addendum.losses.outages.push(outage);
+            let [returned, _] = decide(&[files("a", saved_at_s)], &[("b".into(), StartStatus::decode(&of_b.encode()))]);
+            returned.unwrap().coverage_at(900 * SECOND).has(lost_at_s * SECOND)
+        };
+        assert!(closes_gap(100, 501), "a has crashed before its first checkpoint");
+        assert!(!closes_gap(50, 501), "the files were old at the stop");
+        assert!(!closes_gap(100, 600), "a has served for long since");
+    }
+
+    #[test]
     fn the_outages_in_damaged_files_count_only_if_no_whole_files_tell_of_the_same_members() {
         let outages_with = |members| {
             let mut whole = saved("a", 100, "ab", 1);
@@ -536,6 +582,10 @@ mod tests {
         status.saved[0].facts.is_damaged = true;
         status.saved[0].facts.coverage = Coverage { from: 2, until: 3 };
         assert_eq!(status.encode(), [&earlier[..], &[0, 0, 0, 5], &[1, 1, 0, 2, 3, 0]].concat());
+        let of_0_1_4 = status.encode();
+        assert_eq!(StartStatus::decode(&of_0_1_4).as_ref(), Some(&status));
+        status.downtime = Some(Downtime { from: 8, until: 9 });
+        assert_eq!(status.encode(), [&of_0_1_4[..], &[1, 8, 9]].concat());
         assert_eq!(StartStatus::decode(&status.encode()), Some(status));
     }
 

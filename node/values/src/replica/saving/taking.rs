@@ -62,6 +62,7 @@ impl Saving {
         stored.past.history.hear(resumption.history);
         self.complete_until = resumption.complete_until;
         stored.past.coverage = Some(resumption.coverage_at(stored.time(now)));
+        stored.past.downtime = resumption.downtime;
         self.logged_until = stored.time(now);
         self.is_exact = stored.entries.is_empty() && stored.entries.deleted() == 0;
     }

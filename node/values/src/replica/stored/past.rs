@@ -49,6 +49,20 @@ impl Default for Coverage {
     }
 }
 
+/// The HLC times between a stop of the whole cluster and its start from files. Nothing was written meanwhile.
+#[derive(Copy, Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct Downtime {
+    pub(crate) from: u64,
+    pub(crate) until: u64,
+}
+
+impl Downtime {
+    /// Files that were current at the stop are still current at the start.
+    pub(crate) fn extend(self, coverage: Coverage) -> Coverage {
+        if coverage.has(self.from) { Coverage { until: coverage.until.max(self.until), ..coverage } } else { coverage }
+    }
+}
+
 /// What a cluster knows of its past. It tells whether saved values may be merged without bringing back deleted ones.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct History {
@@ -99,6 +113,8 @@ pub(crate) struct Past {
     pub(crate) is_loading: bool,
     /// Of the files with which the process has started. `None`: it saves nothing.
     pub(crate) coverage: Option<Coverage>,
+    /// The last one of the cluster, as the store has learned it at its start.
+    pub(crate) downtime: Option<Downtime>,
     /// Whether the store has all tombstones from the time in which its node was away.
     pub(crate) has_caught_up: bool,
 }
