@@ -56,6 +56,7 @@ mod peers;
 mod progress;
 mod requests;
 mod retired;
+mod siblings;
 mod starting;
 mod store_tree;
 mod window;
@@ -186,6 +187,7 @@ impl<W> Moving<W> {
         for (node, peer) in self.peers.iter_mut() {
             peer.counts_since = time;
             peer.offers_paused_at = now;
+            peer.unneeded.clear();
             // A peer that had another ring may have the same one now.
             if peer.other_ring.cut_short(now) {
                 self.requests.note_ready(*node);
@@ -219,6 +221,9 @@ impl<W> Moving<W> {
             stored.versions.note_routine(is_calm);
             self.outages.handle_routine(now);
             self.checks.begin_routine(now);
+            for peer in self.peers.values_mut() {
+                peer.unneeded.clear();
+            }
             if std::mem::take(&mut self.barrier.awaits_last_writes) {
                 self.begin_barrier(now, stored);
             }

@@ -16,6 +16,7 @@ mod cases;
 mod deaths;
 mod edits;
 mod many_peers;
+mod siblings;
 
 const NODES: usize = 6;
 const PLACEMENT: Placement = Placement { arcs_log2: 8 };

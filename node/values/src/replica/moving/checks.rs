@@ -87,6 +87,11 @@ impl Checks {
         self.due.first().map_or(self.next_routine, |(at, _)| self.next_routine.min(*at))
     }
 
+    /// Whether a group still has to be checked, apart from a routine pass.
+    pub(super) fn is_pending(&self, group: u16) -> bool {
+        self.of_group.contains_key(&group) || !self.is_routine && self.unchecked.contains(&usize::from(group))
+    }
+
     pub(super) fn unchecked(&self) -> Range<usize> {
         self.unchecked.clone()
     }

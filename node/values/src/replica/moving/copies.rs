@@ -13,9 +13,10 @@ use super::conflicts::{Replaced, Source};
 use super::message::{Appended, Items, Response};
 use super::peer::{Kind, Peer};
 use super::requests::{RETRY_AFTER, Sent};
+use super::siblings::siblings_of;
 use super::{MESSAGE_BYTES, Moving};
 use crate::replica::stored::encoding::{Item, bytes_of, encode};
-use crate::replica::stored::entries::{Base, COPIES_MAX, Merged, PeerId};
+use crate::replica::stored::entries::{Base, COPIES_MAX, Entry, Merged, PeerId};
 use crate::replica::stored::{Access, FRAME_BYTES, Stored, VersionRef};
 
 /// If a copy takes this much longer than two round trips, the next node gets one as well. So callers do not notice that a node has died.
@@ -314,6 +315,7 @@ impl<W> Moving<W> {
                 break;
             }
         }
+        bytes += self.add_siblings(stored, &mut sent, &mut items, self.config.message_bytes_max.saturating_sub(bytes));
         let request = items.request(now, time, bytes, self.outages.apart_since(node))?;
         for change in &collections {
             self.set_follows(stored, change, sent.peer, true);
@@ -321,6 +323,26 @@ impl<W> Moving<W> {
         let keys = LazyCell::new(|| sent.entries.iter().map(|entry| entry.key).collect::<BTreeSet<u64>>());
         self.requests.void_offers(move |offered| keys.contains(&offered.key));
         Some((sent, request))
+    }
+
+    /// Adds to a message of changes the siblings that its receiver lacks. Returns their bytes, at most `room`.
+    fn add_siblings<'a>(
+        &mut self,
+        stored: &'a Stored<W>,
+        sent: &mut Sent,
+        items: &mut Items<'a>,
+        room: usize,
+    ) -> usize {
+        let changed: SmallVec<[&Entry; 16]> = items.entries().collect();
+        let siblings = self.lacked_siblings(stored, sent.to, &changed, room);
+        let peer = self.peers.get_mut(&sent.to).expect("requests go to peers");
+        for entry in siblings.iter().copied() {
+            let key = stored.entries.key_number(entry.content().key());
+            peer.sent.insert(key, entry.version());
+            sent.entries.push(VersionRef { group: stored.group(entry.place()), key, version: entry.version() });
+            items.push(entry, None);
+        }
+        siblings.into_iter().map(bytes_of).sum()
     }
 
     /// Sets whether the next edits of a collection are remembered for a process. If not, it gets the whole value next.
@@ -340,22 +362,13 @@ impl<W> Moving<W> {
         'message: while bytes < MESSAGE_BYTES
             && let Some(group) = groups.pop_first()
         {
-            for entry in stored.entries.group(group.into()) {
-                let key_hash = entry.place();
-                let version = entry.version();
-                let lacks = entry.copies() > 0 && !entry.is_at(peer.id) && stored.access(key_hash) == Access::Served;
-                if !lacks || !self.holders(key_hash, entry.copies()).contains(&node) {
-                    continue;
-                }
-                let key = stored.entries.key_number(entry.content().key());
-                if peer.sent.get(&key) == Some(&version) {
-                    continue;
-                }
+            for entry in self.entries_to_repair(stored, peer, group) {
                 if !items.is_empty() && bytes + bytes_of(entry) > self.config.message_bytes_max {
                     groups.insert(group);
                     break 'message;
                 }
-                sent.entries.push(VersionRef { group, key, version });
+                let key = stored.entries.key_number(entry.content().key());
+                sent.entries.push(VersionRef { group, key, version: entry.version() });
                 bytes += bytes_of(entry);
                 items.push(entry, None);
             }
@@ -367,6 +380,23 @@ impl<W> Moving<W> {
             peer.sent.insert(entry.key, entry.version);
         }
         Some((sent, items.request(now, time, bytes, self.outages.apart_since(node))?))
+    }
+
+    /// The entries of a group that a holder lacks, and that are not on their way to it.
+    fn entries_to_repair<'a>(&self, stored: &'a Stored<W>, peer: &Peer, group: u16) -> Vec<&'a Entry> {
+        let is_lacked = |entry: &&Entry| {
+            let lacks = entry.copies() > 0 && !entry.is_at(peer.id) && stored.access(entry.place()) == Access::Served;
+            lacks && self.holders(entry.place(), entry.copies()).contains(&peer.process.node)
+        };
+        let is_in_flight =
+            |entry: &&Entry| peer.sent.get(&stored.entries.key_number(entry.content().key())) == Some(&entry.version());
+        let lacked = stored.entries.group(group.into()).iter().filter(is_lacked);
+        let (in_flight, mut entries): (Vec<&Entry>, Vec<&Entry>) = lacked.partition(is_in_flight);
+        if !in_flight.is_empty() {
+            // This message may overtake the one with their siblings.
+            entries.extend(siblings_of(&entries, in_flight.into_iter(), usize::MAX));
+        }
+        entries
     }
 
     /// The peer that has sent a message at this HLC time.
@@ -435,7 +465,13 @@ impl<W> Moving<W> {
                     self.requests.void_offers(|offered| offered.key == key);
                 }
                 // Until the later version has its copies, the earlier one is not dropped.
-                Ok(Merged::Older) if !is_mine || self.is_copied(stored, key_hash, item.key.0) => outdated.push(number),
+                Ok(Merged::Older) if !is_mine || self.is_copied(stored, key_hash, item.key.0) => {
+                    // The sender may drop the version that further edits would apply to.
+                    let key = stored.entries.key_number(item.key.0);
+                    let sent = VersionRef { group: stored.group(key_hash), key, version: item.version };
+                    self.set_follows(stored, &sent, peer, false);
+                    outdated.push(number);
+                }
                 Ok(Merged::Older) => {
                     // The sender tries again until those copies exist.
                     self.checks.add(now, stored.group(key_hash));
@@ -466,6 +502,7 @@ impl<W> Moving<W> {
         refused: &[u32],
         outdated: &[u32],
     ) {
+        let mut unneeded = Vec::new();
         for (entry, number) in sent.entries.iter().zip(0..) {
             if refused.binary_search(&number).is_ok() {
                 self.checks.add(now + RETRY_AFTER, entry.group);
@@ -481,11 +518,12 @@ impl<W> Moving<W> {
             }) {
                 if outdated.binary_search(&number).is_ok() {
                     self.note_superseded(now, stored, entry.group, entry.key, None);
-                    self.forget(stored, entry);
+                    unneeded.push(*entry);
                 }
                 // Perhaps this node need not keep it any longer.
                 self.checks.add(now, entry.group);
             }
         }
+        self.drop_together(stored, sent.to, unneeded);
     }
 }

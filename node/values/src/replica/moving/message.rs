@@ -130,6 +130,10 @@ impl<'a> Items<'a> {
         self.entries.push((entry, lacked.map_or_else(|| entry.whole(), |lacked| lacked.edits[..].into())));
     }
 
+    pub(super) fn entries(&self) -> impl Iterator<Item = &'a Entry> {
+        self.entries.iter().map(|(entry, _)| *entry)
+    }
+
     pub(super) fn last(&self) -> Option<&'a Entry> {
         self.entries.last().map(|(entry, _)| *entry)
     }

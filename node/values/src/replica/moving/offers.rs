@@ -10,6 +10,7 @@ use super::Moving;
 use super::message::{Request, RequestOptions, Response, Verdict};
 use super::peer::Kind;
 use super::requests::Sent;
+use super::siblings::Family;
 use crate::replica::stored::encoding::encode;
 use crate::replica::stored::{Access, Stored, VersionRef};
 
@@ -148,7 +149,8 @@ impl<W> Moving<W> {
         let mut verdicts = Vec::with_capacity(entries.len());
         let mut last_group = None;
         // The numbers of the keys in that group, by key hash and version.
-        let mut held = BTreeMap::new();
+        let mut held: BTreeMap<(KeyHash, u64), u64> = BTreeMap::new();
+        let mut in_flight = BTreeSet::new();
         // The answer to a claim may say that the process has an entry, after it was told to drop it.
         let claims = self.requests.in_flight().filter(|sent| sent.to == from.node).flat_map(|sent| &sent.claims);
         let claimed: BTreeSet<u16> = claims.map(|asked| asked.group).collect();
@@ -167,6 +169,10 @@ impl<W> Moving<W> {
                 let entries = stored.entries.group(group.into()).iter();
                 let number = |key: &[u8]| stored.entries.key_number(key);
                 held = entries.map(|entry| ((entry.place(), entry.version()), number(entry.content().key()))).collect();
+                let sent = &self.peers[&from.node].sent;
+                let keys = held.values().filter(|key| sent.contains_key(*key));
+                in_flight =
+                    keys.filter_map(|key| stored.entries.get_by_number(group.into(), *key)).map(Family::of).collect();
             }
             let Some(key) = held.get(&(key_hash, *version)).copied() else {
                 verdicts.push(Verdict::Want);
@@ -176,7 +182,8 @@ impl<W> Moving<W> {
             let holders = self.holders(key_hash, entry.copies());
             let is_copied = holders.iter().all(|node| self.peers.get(node).is_some_and(|peer| entry.is_at(peer.id)));
             // The answer to a copy that is on its way would say that the process has the entry, after it was told to drop it.
-            let is_sent = self.peers.get(&from.node).is_some_and(|peer| peer.sent.contains_key(&key));
+            // The copy of a sibling would arrive alone.
+            let is_sent = in_flight.contains(&Family::of(entry));
             if holders.contains(&from.node) {
                 verdicts.push(Verdict::Keep);
                 self.note_confirmed(now, stored, VersionRef { group, key, version: *version }, peer);
@@ -184,6 +191,7 @@ impl<W> Moving<W> {
                 verdicts.push(Verdict::Drop);
                 if let Some(entry) = stored.entries.by_number(group.into(), key) {
                     entry.forget_at(peer);
+                    entry.set_follows(peer, false);
                 }
             } else {
                 verdicts.push(Verdict::Later);
@@ -198,11 +206,16 @@ impl<W> Moving<W> {
         if verdicts.contains(&Verdict::Later) && verdicts.len() < OFFERED_MAX {
             self.peers.get_mut(&sent.to).expect("answers of former peers are dropped").offers_paused_at = now;
         }
+        let mut unneeded = Vec::new();
         for (offered, verdict) in sent.entries.iter().zip(verdicts) {
             match verdict {
                 // See `Requests::void_offers`.
                 _ if offered.version == 0 => self.checks.add(now + LATER, offered.group),
                 Verdict::Later => self.checks.add(now + LATER, offered.group),
+                // The owner has had this version, and has replaced it.
+                Verdict::Want if self.peers[&sent.to].unneeded.get(&offered.key) == Some(&offered.version) => {
+                    unneeded.push(*offered);
+                }
                 Verdict::Want => {
                     let entry = stored.entries.by_number(offered.group.into(), offered.key);
                     if let Some(entry) = entry {
@@ -223,7 +236,7 @@ impl<W> Moving<W> {
                     });
                     self.note_confirmed(now, stored, *offered, sent.peer);
                     if *verdict == Verdict::Drop {
-                        self.forget(stored, offered);
+                        unneeded.push(*offered);
                     } else if kept.is_some_and(|(key_hash, copies)| !self.is_holder(key_hash, copies)) {
                         // The owner does not know the latest ring yet.
                         self.checks.add(now + LATER, offered.group);
@@ -231,18 +244,12 @@ impl<W> Moving<W> {
                 }
             }
         }
+        for group in self.drop_together(stored, sent.to, unneeded) {
+            self.checks.add(now + LATER, group);
+        }
     }
 
     pub(super) fn is_holder(&self, key_hash: KeyHash, copies: u8) -> bool {
         self.holders(key_hash, copies).contains(&self.config.me)
-    }
-
-    /// Drops a version of an entry that this node does not own.
-    pub(super) fn forget(&mut self, stored: &mut Stored<W>, dropped: &VersionRef) {
-        let held = stored.entries.get_by_number(dropped.group.into(), dropped.key);
-        let key_hash = held.filter(|entry| entry.version() == dropped.version).map(|entry| entry.place());
-        if key_hash.is_some_and(|key_hash| stored.access(key_hash) == Access::Elsewhere) {
-            stored.entries.remove_by_number(dropped.group.into(), dropped.key);
-        }
     }
 }

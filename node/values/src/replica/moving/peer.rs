@@ -140,6 +140,8 @@ pub(super) struct Peer {
     pub(super) offers: BTreeSet<u16>,
     /// The groups with entries that it has asked for after an offer, and may not have yet.
     pub(super) wanted: BTreeSet<u16>,
+    /// The versions that it no longer needs here, and that stay only for their siblings, by key. Forgetting one costs a message.
+    pub(super) unneeded: BTreeMap<u64, u64>,
     /// How far it is with the barrier, and whether to ask it again.
     pub(super) stage: Stage,
     pub(super) is_to_be_asked: bool,
@@ -178,6 +180,7 @@ impl Peer {
             repairs: BTreeSet::new(),
             offers: BTreeSet::new(),
             wanted: BTreeSet::new(),
+            unneeded: BTreeMap::new(),
             stage: Stage::Busy,
             is_to_be_asked: false,
             silent_seeds: None,

@@ -1,0 +1,129 @@
+//! Keeps *siblings* together: entries with the same key hash and number of copies, such as the Redis keys of one `{tag}`.
+//!
+//! A transaction can span any siblings. If owner and holders are lost, the next owner serves whatever other nodes have.
+//! So these get and drop all siblings at once.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use swimring_membership::NodeId;
+use swimring_ring::KeyHash;
+
+use super::peer::Kind;
+use super::{MESSAGE_BYTES, Moving};
+use crate::replica::stored::encoding::bytes_of;
+use crate::replica::stored::entries::Entry;
+use crate::replica::stored::{Access, Stored, VersionRef};
+
+/// Most bytes of siblings that accompany the changes of one group. Callers wait for them, and spare copies are made under overload.
+const BYTES_MAX: usize = MESSAGE_BYTES;
+
+/// What siblings have in common.
+#[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Family {
+    key_hash: KeyHash,
+    copies: u8,
+}
+
+impl Family {
+    pub(super) fn of(entry: &Entry) -> Self {
+        Self { key_hash: entry.place(), copies: entry.copies() }
+    }
+}
+
+/// The candidates that are siblings of the `sent` entries, and not among them. Empty if they exceed `room` bytes or the limit.
+pub(super) fn siblings_of<'a>(
+    sent: &[&Entry],
+    candidates: impl Iterator<Item = &'a Entry>,
+    room: usize,
+) -> Vec<&'a Entry> {
+    let families: BTreeSet<Family> = sent.iter().copied().map(Family::of).collect();
+    let keys: BTreeSet<&[u8]> = sent.iter().map(|entry| entry.content().key()).collect();
+    let mut siblings = Vec::new();
+    let mut bytes = 0;
+    for entry in candidates {
+        if families.contains(&Family::of(entry)) && !keys.contains(entry.content().key()) {
+            bytes += bytes_of(entry);
+            if bytes > room.min(BYTES_MAX) {
+                return Vec::new();
+            }
+            siblings.push(entry);
+        }
+    }
+    siblings
+}
+
+impl<W> Moving<W> {
+    /// The siblings that a node needs besides these changed entries, in at most `room` bytes.
+    pub(super) fn lacked_siblings<'a>(
+        &self,
+        stored: &'a Stored<W>,
+        node: NodeId,
+        changed: &[&Entry],
+        mut room: usize,
+    ) -> Vec<&'a Entry> {
+        let peer = &self.peers[&node];
+        let mut siblings = Vec::new();
+        for changed in changed.chunk_by(|one, next| stored.group(one.place()) == stored.group(next.place())) {
+            let group = stored.group(changed[0].place());
+            let may_be_behind =
+                self.checks.is_pending(group) || peer.repairs.contains(&group) || peer.in_flight(Kind::Repair) > 0;
+            let is_spare = |entry: &&Entry| !self.holders(entry.place(), entry.copies()).contains(&node);
+            // Otherwise it lacks none, so ordinary writes do not pay for the search.
+            if may_be_behind || changed.iter().any(is_spare) {
+                let is_lacked = |entry: &&Entry| !entry.is_at(peer.id) && stored.serving.has(entry.place());
+                for sibling in siblings_of(changed, stored.entries.group(group.into()).iter().filter(is_lacked), room) {
+                    room -= bytes_of(sibling);
+                    siblings.push(sibling);
+                }
+            }
+        }
+        siblings
+    }
+
+    /// Drops versions that their owner does not need here, unless a sibling has to stay. Returns the groups in which some are kept.
+    pub(super) fn drop_together(
+        &mut self,
+        stored: &mut Stored<W>,
+        owner: NodeId,
+        mut unneeded: Vec<VersionRef>,
+    ) -> Vec<u16> {
+        unneeded.sort_by_key(|version| version.group);
+        let peer = self.peers.get_mut(&owner).expect("answers of former peers are dropped");
+        let mut kept = Vec::new();
+        for versions in unneeded.chunk_by(|one, next| one.group == next.group) {
+            let group = versions[0].group;
+            let held = |version: &VersionRef| {
+                let entry = stored.entries.get_by_number(group.into(), version.key)?;
+                let may_go = entry.version() == version.version && stored.access(entry.place()) == Access::Elsewhere;
+                may_go.then(|| (*version, Family::of(entry)))
+            };
+            let held: Vec<(VersionRef, Family)> = versions.iter().filter_map(held).collect();
+            let staying = count_staying(stored.entries.group(group.into()), held.iter().map(|(_, family)| *family));
+            for (version, family) in held {
+                if staying[&family] > 0 {
+                    peer.unneeded.insert(version.key, version.version);
+                    kept.push(group);
+                } else {
+                    peer.unneeded.remove(&version.key);
+                    stored.entries.remove_by_number(group.into(), version.key);
+                }
+            }
+        }
+        kept.dedup();
+        kept
+    }
+}
+
+/// For the family of each leaving entry: how many of its entries in the group do not leave.
+fn count_staying(group: &[Entry], leaving: impl Iterator<Item = Family>) -> BTreeMap<Family, isize> {
+    let mut counts = BTreeMap::new();
+    for family in leaving {
+        *counts.entry(family).or_default() -= 1;
+    }
+    for entry in group {
+        if let Some(count) = counts.get_mut(&Family::of(entry)) {
+            *count += 1;
+        }
+    }
+    counts
+}

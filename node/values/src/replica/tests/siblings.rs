@@ -1,0 +1,112 @@
+//! A node has all keys of a key hash or none, so that it never serves half of a transaction.
+
+use super::*;
+
+/// Three nodes, of which two have the keys `a`, `b` and `c` of one key hash.
+struct Accounts {
+    cluster: Cluster,
+    owner: usize,
+    holder: usize,
+    third: usize,
+}
+
+impl Accounts {
+    fn new() -> Self {
+        let mut cluster = Cluster::new(3, 1, Trouble::Crashes);
+        let members = cluster.nodes[0].members;
+        let ring = cluster.ring(&members);
+        let ranked = ring.owners(key_hash(0), 3);
+        let [owner, holder, third] = [0, 1, 2].map(|rank| (0..3).find(|node| id(*node) == ranked[rank].id).unwrap());
+        let mut accounts = Self { cluster, owner, holder, third };
+        accounts.write("abc");
+        accounts.cluster.exchange();
+        accounts
+    }
+
+    fn write(&mut self, keys: &str) {
+        let options = WriteOptions { copies: 1, awaits_copies: true, ..WriteOptions::default() };
+        let store = self.cluster.nodes[self.owner].store.as_mut().unwrap();
+        for key in keys.bytes() {
+            store.put(self.cluster.now, key_hash(0), KeyValue::new(&[key], b"value"), options).unwrap();
+        }
+        self.cluster.pump(self.owner);
+    }
+
+    fn keys_at_third(&self) -> usize {
+        self.cluster.nodes[self.third].store.as_ref().unwrap().entries().len()
+    }
+
+    /// Lets time pass, and looks at the third node after each message.
+    fn exchange(&mut self) {
+        for _ in 0..60 {
+            self.cluster.now = self.cluster.now + Duration::from_millis(60);
+            for node in 0..3 {
+                self.cluster.tick(node);
+            }
+            while !self.cluster.mail.is_empty() {
+                self.cluster.deliver(0);
+                assert!(matches!(self.keys_at_third(), 0 | 3), "it has {} of 3 keys", self.keys_at_third());
+            }
+        }
+    }
+
+    fn with_spare_copy() -> Self {
+        let mut accounts = Self::new();
+        accounts.cluster.nodes[accounts.holder].is_paused = true;
+        accounts.write("ab");
+        accounts.exchange();
+        accounts
+    }
+
+    /// The third node is the new holder, and has nothing yet.
+    fn without_holder() -> Self {
+        let mut accounts = Self::new();
+        accounts.cluster.nodes[accounts.holder].store = None;
+        for node in [accounts.owner, accounts.third] {
+            accounts.cluster.give_up(node, accounts.holder);
+        }
+        accounts.cluster.deliver_all();
+        assert_eq!(accounts.keys_at_third(), 0);
+        accounts
+    }
+
+    fn deliver_last(&mut self) {
+        self.cluster.deliver(self.cluster.mail.len() - 1);
+    }
+}
+
+#[test]
+fn a_spare_copy_has_the_unchanged_siblings_too() {
+    assert_eq!(Accounts::with_spare_copy().keys_at_third(), 3);
+}
+
+#[test]
+fn a_spare_copy_is_dropped_as_a_whole_although_a_part_is_outdated() {
+    let mut accounts = Accounts::with_spare_copy();
+    accounts.cluster.nodes[accounts.holder].is_paused = false;
+    accounts.cluster.nodes[accounts.third].is_paused = true;
+    accounts.exchange();
+    accounts.write("bc");
+    accounts.cluster.nodes[accounts.third].is_paused = false;
+    accounts.exchange();
+    assert_eq!(accounts.keys_at_third(), 0);
+}
+
+#[test]
+fn a_change_that_overtakes_the_repair_brings_its_siblings() {
+    let mut accounts = Accounts::without_holder();
+    accounts.cluster.tick(accounts.owner);
+    accounts.write("ab");
+    accounts.deliver_last();
+    assert_eq!(accounts.keys_at_third(), 3);
+}
+
+#[test]
+fn a_repair_that_overtakes_a_change_brings_its_siblings() {
+    let mut accounts = Accounts::without_holder();
+    accounts.write("ab");
+    accounts.write("bc");
+    accounts.cluster.tick(accounts.owner);
+    accounts.deliver_last();
+    assert_eq!(accounts.keys_at_third(), 3);
+}
