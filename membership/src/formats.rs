@@ -36,6 +36,8 @@ impl Formats {
     pub const HIGH_FENCES: Self = Self(512);
     /// Jobs: the node keeps their records, and exchanges them with other members.
     pub const JOBS: Self = Self(1_024);
+    /// Lineage: under epochs, the node's store exchanges what others have synced, and whose files the owners have done without.
+    pub const LINEAGE: Self = Self(2_048);
     /// All formats that this release understands.
     pub const OWN: Self = Self(
         Self::RELAYED_PACKETS.0
@@ -48,7 +50,8 @@ impl Formats {
             | Self::EJECTION.0
             | Self::EPOCHS.0
             | Self::HIGH_FENCES.0
-            | Self::JOBS.0,
+            | Self::JOBS.0
+            | Self::LINEAGE.0,
     );
 
     /// Whether all formats in `others` are among these.

@@ -63,7 +63,7 @@ pub mod reach {
 pub mod report {
     pub use swimring_proto::report::{
         CallCounts, ConnectionCounts, DataCounts, DeathImpact, DeathImpact as Toll, Entry, FILES, Finding, FrontReport,
-        KeyReport, Question, Report, SERVICE, SavingReport, Unreachable,
+        KeyReport, Question, Report, SERVICE, SavingReport, SetAside, Unreachable,
     };
 }
 pub mod shutdown {

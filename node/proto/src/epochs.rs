@@ -8,6 +8,13 @@ use swimring_ring::RingMember;
 /// The number of a list. It begins with 1 in each era.
 pub type Epoch = u64;
 
+/// A reset skips at least so many epochs, which the voters that are gone may have chosen.
+pub(crate) const EPOCHS_SKIPPED: Epoch = 1 << 20;
+
+fn has_reset_between(earlier: Epoch, later: Epoch) -> bool {
+    later.saturating_sub(earlier) > EPOCHS_SKIPPED / 2
+}
+
 /// Most bytes of all lists that are remembered. A message of gossip has room for them twice.
 const LISTS_BYTES_MAX: usize = 24 << 10;
 
@@ -115,6 +122,22 @@ impl Lists {
     /// The owners of all lists.
     pub fn past_and_present_owners(&self) -> impl Iterator<Item = &Owner> {
         self.tenures.iter().map(|tenure| &tenure.owner)
+    }
+
+    /// The owners of the remembered lists up to this epoch.
+    pub fn owners_until(&self, last: Epoch) -> impl Iterator<Item = &Owner> {
+        let is_remembered = self.epochs.first().is_some_and(|(first, _)| *first <= last);
+        self.tenures.iter().filter(move |tenure| is_remembered && tenure.from <= last).map(|tenure| &tenure.owner)
+    }
+
+    /// Whether an epoch follows from a reset that these lists do not know.
+    pub fn precedes_reset_to(&self, epoch: Epoch) -> bool {
+        has_reset_between(self.epoch(), epoch)
+    }
+
+    /// Whether the voters were reset after an epoch, and no claim will ask its holders.
+    pub fn was_reset_without(&self, epoch: Epoch) -> bool {
+        has_reset_between(epoch, self.epoch()) && self.epochs.iter().all(|(known, _)| *known != epoch)
     }
 
     pub fn present(&self) -> List {
@@ -251,6 +274,8 @@ pub struct StoreStatus {
     pub is_done: bool,
     /// An owner that has long left it without an answer, while another store answers.
     pub silent: Option<NodeId>,
+    #[serde(skip)]
+    pub has_values: bool,
 }
 
 #[cfg(test)]

@@ -16,6 +16,8 @@ pub(crate) use self::message::Message;
 use self::message::{Addendum, Kind, Status};
 use self::pace::Pace;
 use self::paxos::{Proposal, Request, Rider, Vote};
+pub use self::precedence::RefusedVoters;
+use self::precedence::{Precedence, Sender};
 use self::silence::Probation;
 use self::voters::{Edition, Voter, Voters};
 use crate::epochs::{Agreement, Lists, Owner, StoreStatus};
@@ -28,6 +30,7 @@ mod message;
 mod owners;
 mod pace;
 mod paxos;
+mod precedence;
 mod silence;
 #[cfg(test)]
 mod tests;
@@ -119,6 +122,7 @@ pub struct Standing {
     pub has_vote: bool,
     /// Whether it stays without keys, because its store was silent.
     pub is_on_probation: bool,
+    pub refused: Option<RefusedVoters<NodeId>>,
 }
 
 /// The last answer of a member.
@@ -161,6 +165,7 @@ pub struct Majority {
     pace: Pace,
     store: StoreStatus,
     probation: Probation,
+    precedence: Precedence,
     /// Since when a member has been unable to follow epochs.
     obstructed_since: Option<Instant>,
     /// Derived from `state`, and replaced only when it changes.
@@ -194,6 +199,7 @@ impl Majority {
             pace: Pace::default(),
             store: StoreStatus::default(),
             probation: Probation::default(),
+            precedence: Precedence::default(),
             obstructed_since: None,
             agreement: None,
             day_offset_s: 0,
@@ -255,6 +261,7 @@ impl Majority {
             voters: self.count_voters(),
             has_vote: self.state.voters.as_ref().is_some_and(|voters| voters.members.contains(&self.as_voter())),
             is_on_probation: self.is_on_probation() || is_dropped,
+            refused: self.precedence.refused(),
         }
     }
 
@@ -350,6 +357,7 @@ impl Majority {
         if self.expected.is_none() {
             return self.forget_unused_voters(now);
         }
+        self.precedence.handle_timeout(now);
         self.probation.until.take_if(|until| *until <= now);
         if now < self.poll_at(now, view) {
             return;
@@ -369,7 +377,7 @@ impl Majority {
         let rider = self.proposal.as_ref().and_then(Proposal::rider);
         let poll = Message { rider, ..self.message(now, view, Kind::Poll(request.clone())) };
         for node in view.candidates() {
-            let message = if self.has_accepted(node, request.as_ref()) {
+            let message = if self.may_omit_request(node, request.as_ref()) {
                 self.message(now, view, Kind::Poll(None))
             } else {
                 poll.clone()
@@ -397,15 +405,12 @@ impl Majority {
 
     /// Handles a message of a member that is alive in the view.
     pub(crate) fn handle_message(&mut self, now: Instant, view: &impl Electorate, from: NodeId, message: Message) {
-        let Message { kind, sent, lease_ms, view: digest, status, members, mut rider } = message;
+        let Message { kind, sent, lease_ms, view: digest, status, members, mut rider, stake } = message;
+        let sender = Sender { node: from, has_lease: lease_ms > 0, stake };
         if let Some((edition, members)) = status.edition.zip(members) {
-            self.hear_voters(
-                now,
-                Voters { edition, members },
-                rider.take().and_then(|rider| rider.lists),
-                lease_ms > 0,
-            );
+            self.hear_voters(now, sender, Voters { edition, members }, rider.take().and_then(|rider| rider.lists));
         }
+        self.hear_stake(now, sender, &status);
         if let Some(settled) = status.addendum.settled {
             self.note_settled(settled);
         }
@@ -492,6 +497,9 @@ impl Majority {
 
     fn extend_lease(&mut self, until: Instant) {
         if until > self.lease_until {
+            if self.lease_until <= until - LEASE {
+                self.precedence.note_new_quorum(until - LEASE);
+            }
             let is_first = std::mem::replace(&mut self.lease_until, until) == Instant::ORIGIN;
             if is_first {
                 self.renew_agreement();
@@ -504,23 +512,6 @@ impl Majority {
     fn recent_answers(&self, now: Instant) -> impl Iterator<Item = (Voter, &Status)> {
         let recent = self.heard.iter().filter(move |(_, heard)| now < heard.asked + ANSWER_COUNTS_FOR);
         recent.map(|(node, heard)| (Voter { node: *node, token: heard.status.token }, &heard.status))
-    }
-
-    /// Takes later voters of the same founding. Those of another founding count only while they have a majority, because they may be
-    /// left over from a cluster that is gone.
-    fn hear_voters(&mut self, now: Instant, theirs: Voters, lists: Option<Lists>, has_lease: bool) {
-        let of_one_era =
-            lists.as_ref().zip(self.state.lists.as_ref()).filter(|(theirs, own)| theirs.era() == own.era());
-        let replaces = match self.edition() {
-            None => true,
-            Some(own) if own.is_related(theirs.edition) => theirs.edition > own,
-            // One of the two has been reset.
-            Some(_) if of_one_era.is_some() => of_one_era.is_some_and(|(theirs, own)| theirs.epoch() > own.epoch()),
-            Some(own) => has_lease && (theirs.edition > own || !self.has_lease(now)),
-        };
-        if replaces && theirs.is_valid() {
-            self.adopt(now, theirs, lists);
-        }
     }
 
     fn adopt(&mut self, now: Instant, voters: Voters, lists: Option<Lists>) {
@@ -595,6 +586,7 @@ impl Majority {
             status: self.status(view),
             members: None,
             rider: None,
+            stake: Some(self.stake(now)),
         }
     }
 

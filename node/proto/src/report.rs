@@ -246,6 +246,20 @@ pub struct SavingReport {
     pub problem: Option<String>,
     /// How many bytes of its files were damaged when it started.
     pub damaged_bytes: u64,
+    /// The files that it keeps for the operator, because they may have acknowledged writes that the cluster lacks.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub set_aside: Vec<SetAside>,
+}
+
+/// Files that a node has set aside together.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct SetAside {
+    /// One of the files. The others are beside it, and have the same suffix.
+    pub path: String,
+    /// The size of all of them.
+    pub bytes: u64,
 }
 
 /// What the death of members has cost.

@@ -11,15 +11,19 @@ use tokio::time::sleep;
 
 use super::majority::{KEYS, SECOND, assert_all_there, numbers, read_all, write_all};
 
-fn saving(builder: Builder) -> Builder {
+pub(super) fn saving(builder: Builder) -> Builder {
     builder.store(Store::default().saved_in("/values")).majority(3)
 }
 
-fn syncing(builder: Builder) -> Builder {
+pub(super) fn syncing(builder: Builder) -> Builder {
     builder.store(Store::default().saved_in("/values").synced()).majority(3)
 }
 
-async fn start(sim: &Sim, count: usize, app: impl Fn(Builder) -> Builder + Send + Sync + 'static) -> Vec<Swimring> {
+pub(super) async fn start(
+    sim: &Sim,
+    count: usize,
+    app: impl Fn(Builder) -> Builder + Send + Sync + 'static,
+) -> Vec<Swimring> {
     let nodes = sim.start(count, app).await;
     assert!(write_all(&nodes[0], 1).await.iter().all(Result::is_ok));
     nodes
@@ -37,7 +41,7 @@ pub(super) async fn is_linearizable(node: &Swimring) -> bool {
     driven::survey_with_summary(node, 3).await.1.contains("keys are linearizable")
 }
 
-async fn crash_all_and_restart(sim: &Sim, returning: &[usize]) -> Swimring {
+pub(super) async fn crash_all_and_restart(sim: &Sim, returning: &[usize]) -> Swimring {
     join_all(sim.numbers().into_iter().map(|number| sim.kill(number))).await;
     join_all(returning.iter().map(|number| sim.restart(*number))).await.remove(0)
 }
@@ -54,14 +58,16 @@ fn with_synced_files_a_majority_has_every_write_right_after_a_crash_of_all_nodes
 }
 
 #[test]
-fn without_sync_the_cluster_goes_on_without_a_machine_after_a_wait_and_says_what_it_may_have_lost() {
+fn without_sync_keys_wait_for_a_missing_machine_and_the_cluster_then_says_what_it_may_have_lost() {
     crate::seeds([0]).run(async |sim| {
         start(&sim, 3, saving).await;
         sleep(SECOND).await;
         let node = crash_all_and_restart(&sim, &[1, 2]).await;
         sim.settled().await;
+        sleep(15 * SECOND).await;
         assert!(read_all(&node).await.contains(&Err(MapError::MayBeMissing)));
-        sleep(11 * SECOND).await;
+        sim.restart(0).await;
+        sim.settled().await;
         assert_all_there(&node).await;
         assert!(reports_loss(&node).await);
     });

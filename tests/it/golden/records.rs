@@ -87,7 +87,7 @@ fn member(name: &str, now: Instant) -> Membership {
 fn a_record_ends_with_the_formats_that_its_node_understands() {
     let record = member("a", Instant::from_millis(1_000)).record().clone();
     let of_first_release = "016101000100007f000001fb0a1f007f000001fb0b1f00010000";
-    assert_eq!(hex(record.bytes()), format!("{of_first_release}fbff07"));
+    assert_eq!(hex(record.bytes()), format!("{of_first_release}fbff0f"));
     assert!(record.formats().contains(Formats::RELAYED_PACKETS));
     let cluster = Name::new("test").expect("the name is valid");
     let earlier = Record::parse(&cluster, bytes(of_first_release)).expect("the record is valid");
@@ -111,8 +111,9 @@ fn each_format_keeps_its_bit() {
         Formats::EPOCHS,
         Formats::HIGH_FENCES,
         Formats::JOBS,
+        Formats::LINEAGE,
     ];
-    assert_eq!(codec::decode(&[1, 2, 4, 8, 16, 32, 64, 128, 251, 0, 1, 251, 0, 2, 251, 0, 4]), Ok(formats));
+    assert_eq!(codec::decode(&[1, 2, 4, 8, 16, 32, 64, 128, 251, 0, 1, 251, 0, 2, 251, 0, 4, 251, 0, 8]), Ok(formats));
 }
 
 #[test]
@@ -124,7 +125,7 @@ fn offers_follow_the_formats() {
         offers.services_only_weight = Some(3);
         offers.work = vec![WorkOffer::new(OfferId::of("foobar"), 16, true)];
     });
-    let without_offers = "016101010100007f000001fb0a1f007f000001fb0b1f00010000fbff07";
+    let without_offers = "016101010100007f000001fb0a1f007f000001fb0b1f00010000fbff0f";
     let pinned = format!("{without_offers}0101e40c292c010301bf9cf9681001");
     assert_eq!(hex(member.record().bytes()), pinned);
     let cluster = Name::new("test").expect("the name is valid");
@@ -155,7 +156,7 @@ fn commitments_follow_the_impairment() {
     commitments.stops_tasks = true;
     member.announce(now, Phase::Joining, None, commitments);
     assert_eq!(member.record().commitments(), commitments);
-    assert!(hex(member.record().bytes()).ends_with("fbff07000000000100"));
+    assert!(hex(member.record().bytes()).ends_with("fbff0f000000000100"));
 }
 
 /// Asks `member` for the record of `id`, as `asker`, and returns the records in its answer.

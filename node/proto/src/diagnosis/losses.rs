@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use super::{DEATH_IS_NEWS_S, Problem, Severity, Survey, duration, names, problem};
-use crate::report::DeathImpact;
+use crate::report::{DeathImpact, SetAside};
 
 /// For how many seconds lost writes are a warning, and then a note.
 const LOST_WRITES_WARN_S: u64 = 600;
@@ -12,6 +12,12 @@ const LOST_WRITES_NOTED_S: u64 = 86_400;
 
 fn is_seed(gap_member: &str) -> bool {
     gap_member.parse::<SocketAddr>().is_ok()
+}
+
+/// Quotes a path if a shell would split or expand it.
+fn shell_word(path: &str) -> String {
+    let is_plain = path.chars().all(|letter| letter.is_ascii_alphanumeric() || "/._-".contains(letter));
+    if is_plain { path.into() } else { format!("'{}'", path.replace('\'', r"'\''")) }
 }
 
 impl Survey {
@@ -35,6 +41,23 @@ impl Survey {
         let owners = self.members.iter().filter(|member| member.share > 0.0);
         let mut stores = owners.filter_map(|owner| owner.report.basics.as_ref()?.data.as_ref());
         self.is_linearizable() && stores.all(|data| data.saving.is_some())
+    }
+
+    pub(super) fn files_set_aside(&self) -> Vec<Problem> {
+        let sets = self.saving().flat_map(|(name, saving)| saving.set_aside.iter().map(move |set| (name, set)));
+        let describe = |(name, SetAside { path, bytes }): (&str, &SetAside)| {
+            let text = format!(
+                "{name} has set aside files ({bytes} bytes) that may have acknowledged writes: the cluster went on without them"
+            );
+            let suffix = path.rsplit('.').next().unwrap_or_default();
+            let advice = format!(
+                "at {name}, `swimring data export {name}-{suffix}.rdb --from {}` saves their values for `swimring data import`. \
+                 Then remove the files *.{suffix} in that directory; the node never does",
+                shell_word(path)
+            );
+            problem(Severity::Warning, "files_set_aside", [name], text, &advice)
+        };
+        sets.map(describe).collect()
     }
 
     /// Gaps that have ended without their values.
@@ -78,6 +101,19 @@ impl Survey {
             let text = format!("values may be missing: the cluster began without its seeds at {}", names(&lost));
             let advice = "start these seeds, or open the network to them. If they are gone for good, remove them from the seeds, \
                           and run `swimring data give-up`";
+            return Some(problem(Severity::Warning, "gaps", &lost, text, advice));
+        }
+        let running =
+            Vec::from_iter(self.saving().map(|(name, _)| name).filter(|name| lost.iter().any(|lost| lost == name)));
+        if self.is_linearizable() && !running.is_empty() {
+            let text = format!(
+                "some keys are refused: they wait for the saved values of {}, and the files at {} are empty, old or damaged",
+                names(&lost),
+                names(&running)
+            );
+            let advice = "restart these nodes one at a time on their volumes, or on the directories that they have used last. \
+                          Only if no better files exist, go on from the present \
+                          ones with `swimring data resume`";
             return Some(problem(Severity::Warning, "gaps", &lost, text, advice));
         }
         let text = format!("the values of some keys may be missing: they were only at {}", names(&lost));

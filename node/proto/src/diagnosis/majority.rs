@@ -1,9 +1,11 @@
 //! Problems with the majority rule.
 
+use std::collections::BTreeSet;
+
 use super::survey::Survey;
 use super::{Problem, Severity, names, problem};
 use crate::eligibility::Reason;
-use crate::majority::EXPECTED_FOR_SEEDS;
+use crate::majority::{EXPECTED_FOR_SEEDS, RefusedVoters};
 use crate::member_report::{EpochsReport, MajorityReport};
 
 impl Survey {
@@ -43,11 +45,47 @@ impl Survey {
                 format!(
                     "no keys are served at {who}: no majority of the {voters} voters is reachable from there{remark}"
                 ),
-                "repair the network, or start the missing members. Only if these or their state directories are gone for good, run \
-                 `swimring majority reset` at one of the remaining nodes",
+                "repair the network, or start the missing members. Restart those that run on empty directories on their volumes. \
+                 Only if these or their state directories are gone for good, run `swimring majority reset` at one of the remaining nodes",
             ),
         };
         Some(found)
+    }
+
+    /// Members with values that wait for their own voters, while others serve as a new cluster.
+    pub(super) fn second_cluster(&self) -> Option<Problem> {
+        let refusing =
+            self.reports().filter(|(_, report)| matches!(report.refused_voters, Some(RefusedVoters::SecondCluster(_))));
+        let first = Vec::from_iter(refusing.map(|(name, _)| name));
+        let second = Vec::from_iter(self.obeying().filter(|(_, report)| report.has_majority).map(|(name, _)| name));
+        if first.is_empty() || second.is_empty() {
+            return None;
+        }
+        let [waiting, serving] = [&first, &second].map(|members| names(members));
+        let text = format!(
+            "a second cluster has begun at {serving}: the values of the first one are at {waiting}, without a majority"
+        );
+        let advice = format!(
+            "save what the second cluster has taken with `swimring data export` there, and restart {serving} on the volumes of the \
+             first one. If you have replaced that cluster on purpose, restart {waiting} with an empty --state directory instead"
+        );
+        Some(problem(Severity::Error, "second_cluster", &first, text, &advice))
+    }
+
+    pub(super) fn refused_resets(&self) -> Option<Problem> {
+        let reset = self.reports().filter_map(|(_, report)| match report.refused_voters.as_ref()? {
+            RefusedVoters::Reset(name) => Some(name),
+            RefusedVoters::SecondCluster(_) => None,
+        });
+        let reset = Vec::from_iter(reset.collect::<BTreeSet<_>>());
+        if reset.is_empty() {
+            return None;
+        }
+        let text =
+            format!("the voters have refused the `majority reset` at {}: they still had their majority", names(&reset));
+        let advice = "the cluster keeps the majority's writes, and not those that the reset nodes have taken since. These nodes \
+                      join again by themselves; restart any that runs 0.1.4 with empty --state and --save directories";
+        Some(problem(Severity::Warning, "reset_refused", &reset, text, advice))
     }
 
     /// Of the members that may own keys. `None`: it has no store, lacks the rule, or runs 0.1.3 or earlier.

@@ -7,7 +7,7 @@ use swimring_membership::Instant;
 use super::paxos::{Choice, Rider};
 use super::voters::{VOTERS_MAX, Voter, Voters};
 use super::{Electorate, LEASE, LastAnswer, Majority};
-use crate::epochs::{List, Lists, Readiness};
+use crate::epochs::{EPOCHS_SKIPPED, List, Lists, Readiness};
 
 /// With a lower `--expect`, silent seeds only delay a founding.
 pub(crate) const EXPECTED_FOR_SEEDS: usize = 3;
@@ -15,9 +15,6 @@ pub(crate) const EXPECTED_FOR_SEEDS: usize = 3;
 /// The number of a founding counts the seconds until this time of day, in 2514. So the older of two outranks the other.
 const LAST_SECOND: u64 = 1 << 34;
 const RANDOM_BITS: u32 = 16;
-
-/// A reset skips at least so many epochs, which the voters that are gone may have chosen.
-const EPOCHS_SKIPPED: u64 = 1 << 20;
 
 impl Majority {
     /// Whether all present members are in no cluster, and the absent seeds cannot be one.

@@ -5,6 +5,7 @@ use swimring_membership::{Instance, Instant, NodeId, codec};
 use super::Remembered;
 use super::message::{Addendum, Kind, Message, Status};
 use super::paxos::{Ballot, Rider, Vote};
+use super::precedence::Stake;
 use super::voters::{Edition, Voter, Voters};
 use crate::epochs::{EpochId, List, Lists, Owner, Readiness, StoreStatus};
 
@@ -59,6 +60,7 @@ fn the_epochs_in_a_message_keep_their_bytes() {
         followed: Some(EpochId { era: 17, epoch: 18 }),
         is_done: false,
         silent: Some(NodeId::from_u128(19)),
+        ..StoreStatus::default()
     };
     let addendum = Addendum {
         process_id: 11,
@@ -76,13 +78,19 @@ fn the_epochs_in_a_message_keep_their_bytes() {
         status: Status { token: 5, edition: None, is_leaving: false, vote: None, addendum },
         members: None,
         rider: Some(Rider { founding: 20, lists: Some(lists()) }),
+        stake: None,
     };
     let of_0_1_3 = [0, 0, 2, 3, 4, 5, 0, 0, 0, 0];
     let of_addendum = [11, 1, 12, 0, 0, 1, 1, 13, 14, 4, 15, 16, 1, 17, 18, 0, 1, 19];
     let of_rider = [1, 20, 1, 9, 0, 2, 1, 3, 2, 4, 1, 5, 6, 7, 1, b'a', 8, 1, 1, b'z', 1, 1, 2, 1, 6];
     let bytes = [&[67, 1, 53, 0][..], &of_0_1_3, &of_addendum, &of_rider].concat();
     assert_eq!(message.encode(), bytes);
-    assert_eq!(Message::decode(&bytes), Some(Ok(message)));
+    assert_eq!(Message::decode(&bytes), Some(Ok(message.clone())));
+
+    let with_stake = Message { stake: Some(Stake { has_values: true, is_established: false }), ..message };
+    let bytes = [&[67, 1, 56, 0][..], &bytes[4..], &[1, 1, 0]].concat();
+    assert_eq!(with_stake.encode(), bytes);
+    assert_eq!(Message::decode(&bytes), Some(Ok(with_stake)));
 }
 
 #[test]

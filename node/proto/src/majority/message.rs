@@ -5,6 +5,7 @@ use swimring_membership::Instant;
 use swimring_membership::codec::{self, Malformed};
 
 use super::paxos::{Request, Rider, Vote};
+use super::precedence::Stake;
 use super::voters::{Edition, Voter};
 use crate::envelope;
 use crate::epochs::{EpochId, StoreStatus};
@@ -29,6 +30,9 @@ pub(crate) struct Message {
     /// What belongs to the voters in `members`, or to those of the request. It is appended since 0.1.4.
     #[serde(skip)]
     pub(super) rider: Option<Rider>,
+    /// It is appended since 0.1.5.
+    #[serde(skip)]
+    pub(super) stake: Option<Stake>,
 }
 
 /// Answers and grants repeat when the message before them was sent. That proves a round trip since then, without any common clock.
@@ -68,6 +72,9 @@ pub(super) struct Addendum {
 
 impl Message {
     pub(crate) fn encode(&self) -> Vec<u8> {
+        if self.stake.is_some() {
+            return envelope::encode(MAJORITY, &(self, &self.status.addendum, &self.rider, self.stake));
+        }
         if self.rider.is_none() && self.status.addendum == Addendum::default() {
             return envelope::encode(MAJORITY, self);
         }
@@ -80,9 +87,10 @@ impl Message {
     }
 
     fn decode_body(body: &[u8]) -> Result<Self, Malformed> {
-        let (mut message, appended): (Self, _) = codec::decode_long_prefix(body)?;
+        let (mut message, mut appended): (Self, _) = codec::decode_long_prefix(body)?;
         if !appended.is_empty() {
-            (message.status.addendum, message.rider) = codec::decode_long(appended)?;
+            ((message.status.addendum, message.rider), appended) = codec::decode_long_prefix(appended)?;
+            message.stake = codec::decode_appended(&mut appended);
         }
         let mut riders = message.rider.iter().chain(&message.status.addendum.accepted);
         if riders.all(Rider::is_valid) { Ok(message) } else { Err(Malformed::OutOfRange("the lists of owners")) }
@@ -138,6 +146,7 @@ mod tests {
                 status: status.clone(),
                 members: Some(members.clone()),
                 rider: None,
+                stake: None,
             };
             let rest = [8, 9, 10, 5, 1, 6, 7, 1, 1, 1, 2, 1, 1, 2, 1, 3, 4, 1, 1, 3, 4];
             assert_eq!(message.encode(), [&[67, 1, (bytes.len() + rest.len()) as u8, 0], bytes, &rest].concat());

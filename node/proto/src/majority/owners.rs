@@ -24,6 +24,7 @@ impl Majority {
             self.pace.stir(now);
         }
         self.is_urgent |= store != self.store && self.is_outdated_for(store);
+        self.precedence.has_values |= store.has_values;
         self.store = store;
     }
 

@@ -1,5 +1,6 @@
 //! The majority rule as applications use it.
 
+use swimring_proto::majority::RefusedVoters;
 use swimring_proto::member_report::MajorityReport;
 use swimring_proto::view::View;
 use tokio::sync::oneshot;
@@ -35,6 +36,14 @@ impl Host {
             is_on_probation: standing.is_on_probation,
             expected: Some(majority.expected),
         })
+    }
+
+    pub(super) fn refused_voters(&self, view: &View) -> Option<RefusedVoters<String>> {
+        let name_of = |node| Some(view.member(node)?.record.profile().name.to_string());
+        match self.0.calls.majority.as_ref()?.standing().refused? {
+            RefusedVoters::Reset(node) => name_of(node).map(RefusedVoters::Reset),
+            RefusedVoters::SecondCluster(node) => name_of(node).map(RefusedVoters::SecondCluster),
+        }
     }
 
     /// Whether the cluster still needs this node's vote.

@@ -89,6 +89,7 @@ impl From<StoreView> for ClusterView {
             joins,
             has_weight: true,
             has_collections: false,
+            knows_lineage: false,
         };
         let others = others.into_iter().map(|(process, joins)| (process.node, member(process, joins))).collect();
         Self {

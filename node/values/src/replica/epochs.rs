@@ -9,10 +9,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use swimring_membership::{Instance, Instant};
-use swimring_proto::epochs::Epoch;
+use swimring_proto::epochs::{Epoch, Lists};
 
 use self::claims::Claims;
 use self::clocks::Clocks;
+use self::lineage::OwnLineage;
 use self::links::Links;
 pub(crate) use self::message::Receipt;
 #[cfg(feature = "store")]
@@ -30,6 +31,7 @@ mod evidence;
 mod frame;
 #[cfg(test)]
 mod golden;
+mod lineage;
 mod links;
 mod message;
 mod progress;
@@ -70,8 +72,7 @@ pub(super) struct Epochs<W> {
     followed: Epoch,
     /// The first epoch in which this process was an owner.
     first_owned: Option<Epoch>,
-    /// Whether it has started with files of this era.
-    has_files: bool,
+    lineage: OwnLineage,
     /// When it first took part in an epoch.
     active_since: Option<Instant>,
     links: Links,
@@ -106,7 +107,7 @@ impl<W> Epochs<W> {
             is_closed: false,
             followed: 0,
             first_owned: None,
-            has_files: false,
+            lineage: OwnLineage::default(),
             active_since: None,
             links: Links::new(&[], last_request),
             claims: Claims::default(),
@@ -132,6 +133,7 @@ impl<W> Epochs<W> {
     /// Follows a new view, which `stored` has already.
     pub(super) fn follow(&mut self, now: Instant, stored: &mut Stored<W>, view: Arc<ClusterView>, chosen: Arc<Chosen>) {
         if chosen.present.epoch != self.epoch() {
+            self.note_silences(stored, &chosen.present);
             self.end_epoch(stored);
         }
         if view.lapses() != self.view.lapses() {
@@ -141,12 +143,14 @@ impl<W> Epochs<W> {
         self.view = view;
         self.chosen = chosen;
         self.begin_epoch(now, stored);
+        self.share_lineage();
         if is_news {
             self.reconsider(now, stored);
         }
         self.links.follow(&self.view);
         if self.is_active && self.chosen.lists.is_settled() && self.own_place().is_some() {
             stored.durability.predecessors.clear();
+            self.forget_earlier_processes();
             stored.past.has_caught_up = true;
         }
         stored.release_watchers_of_moved_keys();
@@ -157,11 +161,13 @@ impl<W> Epochs<W> {
         if self.is_active || self.is_closed || stored.past.is_loading || self.epoch() < self.followed {
             return;
         }
+        self.note_missed_reset(stored);
         self.is_active = true;
         self.followed = self.epoch();
         self.active_since.get_or_insert(now);
         self.links = Links::new(&self.chosen.present.owners, self.links.last_request());
         self.links.follow(&self.view);
+        self.share_lineage();
         stored.versions.note_new_ring();
         if self.own_place().is_some() {
             self.first_owned.get_or_insert(self.followed);
@@ -193,6 +199,14 @@ impl<W> Epochs<W> {
         self.is_closed
     }
 
+    pub(super) fn lists(&self) -> &Lists {
+        &self.chosen.lists
+    }
+
+    pub(super) fn followed(&self) -> Epoch {
+        self.followed
+    }
+
     pub(super) fn last_request(&self) -> u64 {
         self.links.last_request()
     }
@@ -202,6 +216,7 @@ impl<W> Epochs<W> {
             self.claims.poll_timeout(now),
             self.links.poll_timeout(),
             self.waiters.poll_timeout(),
+            self.lineage.notice_at,
             stored.entries.next_expiry(),
             Some(self.next_routine),
         ];
@@ -218,6 +233,7 @@ impl<W> Epochs<W> {
         self.links.handle_timeout(now);
         self.links.watch(now, self.count_owners());
         self.expire_waiters(now, stored);
+        self.send_notices(now, stored);
         let has_more = self.advance_claims(now, stored);
         let has_expired = self.sweep(now, stored);
         stored.entries.log.end_step();

@@ -1,5 +1,6 @@
 //! A start from saved values, and the batches for the files. These need all parts of the replica.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use swimring_membership::Instant;
@@ -13,6 +14,7 @@ use super::saving::reading::Reader;
 use super::saving::start::{Resumption, StartStatus};
 use super::saving::taking::Taking;
 use super::stored::durability::{SavePolicy, Seal, Step};
+use super::stored::lineage::Lineage;
 use super::stored::positions::Scheme;
 
 /// For how many of the earliest and of the latest processes a store vouches while no epoch settles.
@@ -26,6 +28,7 @@ impl<W> Replica<W> {
         // A store that is just taking its files does not serve yet.
         if !self.stored.past.has_files {
             status.history = self.stored.history(now);
+            status.downtime = self.stored.past.downtime;
             status.addendum.losses = Losses {
                 outages: self.mode.outages().gaps().told(now),
                 missing: self.mode.outages().missing().told(now),
@@ -44,6 +47,32 @@ impl<W> Replica<W> {
             resumption.losses_with_lacking(),
             resumption.lacking.keys().copied(),
         );
+    }
+
+    /// Whether these files are from a cluster or a reset that has given way to the present voters. Their positions are void then.
+    pub(crate) fn overrule_foreign(&mut self, reader: &mut Reader) -> bool {
+        let Some(lists) = self.mode.epochs().map(|epochs| epochs.lists()) else { return false };
+        let is_foreign = reader.positions.as_ref().is_some_and(|positions| {
+            if positions.scheme.era == lists.era() {
+                lists.precedes_reset_to(positions.last_stamp())
+            } else {
+                // Until then, the owners merge the values from before the era.
+                lists.settled() > 0
+            }
+        });
+        if is_foreign {
+            reader.positions = None;
+            reader.seal = None;
+            self.stored.durability.is_overruled |= !reader.entries.is_empty();
+        }
+        is_foreign
+    }
+
+    /// To be called once all files are taken. `saved` has those that are not foreign, by the names of their nodes.
+    pub(crate) fn continue_lineages(&mut self, saved: BTreeMap<String, Lineage>) {
+        if let Mode::Epochs(epochs, _) = &mut self.mode {
+            epochs.continue_lineages(&mut self.stored, saved);
+        }
     }
 
     /// Takes the entries of one group of saved values, whatever the limits say. Returns how many values it has left out.
@@ -94,7 +123,9 @@ impl<W> Replica<W> {
     pub(crate) fn inherit(&mut self, seal: &Seal) {
         if seal.scheme.is_none() || seal.scheme == self.scheme() {
             let predecessors = &mut self.stored.durability.predecessors;
-            predecessors.extend(&seal.complete_for);
+            let is_current =
+                |process: &&u64| self.mode.epochs().is_none_or(|epochs| !epochs.has_old_files_of(**process));
+            predecessors.extend(seal.complete_for.iter().filter(is_current));
             // In a crash loop, the first ones were owners, and perhaps the last.
             if predecessors.len() > 2 * PREDECESSORS_AT_EACH_END {
                 predecessors.drain(PREDECESSORS_AT_EACH_END..predecessors.len() - PREDECESSORS_AT_EACH_END);
@@ -164,6 +195,9 @@ impl<W> Replica<W> {
         let mut batch =
             self.saving.take_batch(now, &mut self.stored, self.mode.outages(), time_of_day, hash_sample, copies)?;
         batch.trailer.seal = self.seal();
+        if let Mode::Epochs(epochs, _) = &mut self.mode {
+            batch.trailer.lineage = epochs.take_unsaved_lineage(&self.stored, batch.trailer.rewritten == Some(true));
+        }
         Some(batch)
     }
 }

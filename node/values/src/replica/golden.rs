@@ -1,4 +1,4 @@
-//! The bytes that 0.1.3 and 0.1.4 have added to the messages between stores. They never change.
+//! The bytes that releases since 0.1.3 have added to the messages between stores. They never change.
 
 use swimring_membership::{Instance, Instant, NodeId};
 use swimring_ring::{Placement, Ring, RingMember};
@@ -10,6 +10,7 @@ use super::moving::message::{
 use super::outages::Losses;
 use super::outages::gaps::{Gaps, Lost};
 use super::stored::encoding::encode;
+use super::stored::lineage::{FilesEnd, Lineage, Omission, Silence};
 use super::stored::past::History;
 
 // The bytes of the two fields of `losses`.
@@ -63,4 +64,18 @@ fn the_fields_of_0_1_4_follow_those_of_0_1_3() {
     let separation = Separation { silent_seeds: [([10, 0, 0, 1], 7).into()].into(), apart_since: Some(9) };
     let appended = Appended { separation, ..Appended::default() };
     assert_eq!(encode(&appended), [0, 0, 0, 0, 0, 0, 0, 1, 0, 10, 0, 0, 1, 7, 1, 9]);
+}
+
+pub(super) const LINEAGE: &[u8] = &[2, 1, 3, 4, 1, 5, 6, 1, 7, 1, b'a', 1, 8, 1, 9, 10, 1, 11, 12, 13];
+
+pub(super) fn lineage() -> Lineage {
+    let trusted = Some(FilesEnd { process: 9, step: 10 });
+    let omission = Omission { epoch: 7, holder: "a".into(), stand_in: Some(8), trusted };
+    Lineage {
+        began_after: 2,
+        files_end: [(3, 4)].into(),
+        synced: [(5, 6)].into(),
+        omissions: [omission].into(),
+        silences: [Silence::between(11, 12, 13)].into(),
+    }
 }

@@ -181,7 +181,16 @@ impl Saving {
         let has_new_losses = self.saved_revision.replace(outages.revision()) != Some(outages.revision());
         let losses =
             has_new_losses.then(|| Losses { outages: outages.gaps().saved(now), missing: outages.missing().told(now) });
-        let trailer = Trailer { stamp, losses, seal: None, step: stored.durability.last_step, checkpoint, rewritten };
+        let trailer = Trailer {
+            stamp,
+            losses,
+            seal: None,
+            lineage: None,
+            overrules_files: std::mem::take(&mut stored.durability.is_overruled),
+            step: stored.durability.last_step,
+            checkpoint,
+            rewritten,
+        };
         Some(Batch { records: stored.entries.log.take(), trailer })
     }
 

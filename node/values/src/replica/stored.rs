@@ -34,6 +34,7 @@ pub mod encoding;
 pub mod entity;
 pub mod entries;
 pub mod history;
+pub(crate) mod lineage;
 pub(crate) mod log;
 pub(crate) mod outbox;
 pub(crate) mod past;

@@ -1,10 +1,11 @@
 //! Turns epochs on and off as the voters decide, and tells the voters whether the store is ready for them.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use swimring_membership::{Instant, NodeId};
-use swimring_proto::epochs::{Readiness, StoreStatus};
+use swimring_proto::epochs::{Lists, Readiness, StoreStatus};
 
 use super::Replica;
 use super::epochs::Epochs;
@@ -25,8 +26,10 @@ pub(super) struct Switch {
     pub(super) wanted_copies: u8,
     fitting_copies: u8,
     estimate_at: Instant,
-    /// The store has voided its positions in these, so it could not vouch for itself there.
+    /// The store has gone on without epochs after these, so it cannot return to them.
     ended_eras: Vec<u64>,
+    /// It has voided its positions in these, because other voters have prevailed.
+    left_eras: BTreeSet<u64>,
     last_request: u64,
 }
 
@@ -37,8 +40,7 @@ impl<W> Replica<W> {
         self.stored.follow(Arc::clone(&view));
         let chosen = view.majority.as_ref().and_then(|majority| majority.chosen.clone());
         let chosen = chosen.filter(|chosen| !self.switch.ended_eras.contains(&chosen.lists.era()));
-        let era = chosen.as_ref().map(|chosen| chosen.lists.era());
-        let awaited = self.end_other_era(era);
+        let awaited = self.end_other_era(chosen.as_ref().map(|chosen| &chosen.lists));
         if let Some(chosen) = &chosen {
             self.begin_era(now, &view, chosen, awaited.is_some());
         }
@@ -62,15 +64,20 @@ impl<W> Replica<W> {
         self.saving.follow(&mut self.stored, &view);
     }
 
-    /// Ends the present era unless it is this one. Returns the absent holders for which it has waited.
-    fn end_other_era(&mut self, era: Option<u64>) -> Option<Vec<NodeId>> {
+    /// Ends the present era unless these lists continue it. Returns the absent holders for which it has waited.
+    fn end_other_era(&mut self, lists: Option<&Lists>) -> Option<Vec<NodeId>> {
         let Mode::Epochs(epochs, retired) = &mut self.mode else { return None };
-        if Some(epochs.positions.scheme.era) == era {
+        let era = epochs.positions.scheme.era;
+        if lists.is_some_and(|lists| lists.era() == era && !lists.precedes_reset_to(epochs.followed())) {
             return None;
         }
         let awaited = epochs.awaited_nodes();
         epochs.close(&mut self.stored);
-        self.switch.ended_eras.push(epochs.positions.scheme.era);
+        if lists.is_none() {
+            self.switch.ended_eras.push(era);
+        } else if epochs.followed() > 0 {
+            self.switch.left_eras.insert(era);
+        }
         self.switch.last_request = epochs.last_request();
         self.switch.wanted_copies = epochs.wanted_copies;
         self.stored.durability.predecessors.clear();
@@ -91,12 +98,19 @@ impl<W> Replica<W> {
         for (key_hash, caller) in callers {
             epochs.inherit(now, key_hash, caller);
         }
+        if self.switch.left_eras.contains(&chosen.lists.era()) {
+            epochs.begin_again();
+            // The files may still have positions of this era.
+            if stored.entries.log.is_on() {
+                self.saving.abandon_log(stored);
+            }
+        }
         // This node was in a second cluster, whose values give way.
-        if had_other_era
-            && !stored.entries.is_empty()
-            && let Some(own) = &view.own
-        {
-            epochs.note_loss(now, own.name.to_string());
+        if had_other_era && !stored.entries.is_empty() {
+            stored.durability.is_overruled = true;
+            if let Some(own) = &view.own {
+                epochs.note_loss(now, own.name.to_string());
+            }
         }
         self.mode = Mode::Epochs(Box::new(epochs), Box::new(retired));
     }
@@ -132,6 +146,7 @@ impl<W> Replica<W> {
             readiness,
             wanted_copies: self.switch.wanted_copies.min(COPIES_MAX as u8),
             fitting_copies: self.switch.fitting_copies,
+            has_values: !self.stored.entries.is_empty(),
             ..StoreStatus::default()
         }
     }

@@ -11,6 +11,8 @@ pub(super) use self::reading::Series;
 use crate::replica::saving::blocks::{Batch, FileName};
 use crate::replica::saving::notes::EarlierFile;
 
+mod aside;
+pub(super) mod offline;
 mod reading;
 
 /// After so many bytes, the next file begins. A start reads one file at a time into memory.
@@ -68,6 +70,7 @@ pub(super) struct Files {
     /// The number of the last file of the last complete rewrite, if this process has made one.
     rewritten_until: u64,
     next_number: u64,
+    overruled: Option<aside::Overruled>,
     /// How many bytes were damaged when the files were read.
     pub(super) damaged_bytes: u64,
 }
@@ -111,7 +114,7 @@ impl Files {
     fn retire(&mut self, at: usize) -> io::Result<()> {
         let name = self.files[at].name.to_string();
         match self.files[at].kept_as {
-            Some(ending) => self.set_aside(&name, ending)?,
+            Some(ending) => self.keep_as(&name, ending)?,
             None => self.directory.remove(&name)?,
         }
         self.files.remove(at);
@@ -119,7 +122,7 @@ impl Files {
         Ok(())
     }
 
-    fn set_aside(&self, name: &str, ending: &str) -> io::Result<()> {
+    fn keep_as(&self, name: &str, ending: &str) -> io::Result<()> {
         match self.directory.rename(name, &format!("{name}{ending}")) {
             Err(problem) if problem.kind() == io::ErrorKind::NotFound => Ok(()),
             renamed => renamed,
@@ -145,8 +148,9 @@ impl Files {
 
     /// Writes a batch. After the last one of a rewrite, removes the files before it.
     pub(super) fn write(&mut self, batch: &Batch) -> io::Result<()> {
+        self.set_aside_if_overruled()?;
         while let Some(name) = self.obsolete.last() {
-            self.set_aside(&name.to_string(), OUTDATED)?;
+            self.keep_as(&name.to_string(), OUTDATED)?;
             self.obsolete.pop();
         }
         if !std::mem::take(&mut self.is_open) {
@@ -195,6 +199,7 @@ impl Files {
     pub(super) fn make_room(&mut self, bytes_max: u64) -> io::Result<()> {
         self.remove_outdated()?;
         while self.bytes() > bytes_max
+            && self.overruled.is_none()
             && let [_, .., last] = &self.files[..]
             && last.name.node == self.node
             && last.name.number > self.rewritten_until

@@ -2,6 +2,7 @@
 //!
 //! Until then the node takes no keys, so calls wait or go to other nodes.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
@@ -25,6 +26,7 @@ use super::saving::{Saving, Writer};
 use super::{Replica, Store};
 use crate::replica::GROUPS_LOG2;
 use crate::replica::saving::start::{Awaited, Resumption, Start, StartStatus};
+use crate::replica::stored::lineage::Lineage;
 
 /// The service with which a store that starts asks the others.
 pub(crate) const SERVICE: &str = "swimring.store.start";
@@ -51,6 +53,10 @@ pub(crate) struct Loaded {
 }
 
 impl Loaded {
+    pub(crate) fn has_values(&self) -> bool {
+        self.series.iter().any(|series| !series.reader.entries.is_empty())
+    }
+
     /// Whether the files say that no other node's files are needed.
     pub(crate) fn names_only(&self, name: &str) -> bool {
         self.has_files() && self.series.iter().all(|series| series.saved().checkpoint.members == [name])
@@ -88,7 +94,7 @@ impl Store {
     }
 
     /// Lets a cluster that waits for nodes with saved values go on without them. Values that only they have are
-    /// [missing](Self::gap_members) until they start with their files. Under the majority rule, they are given up for good.
+    /// [missing](Self::gap_members) until they start with their files. Under the majority rule, they are given up, and their files are set aside.
     /// Returns false if this node does not wait.
     pub fn resume(&self) -> bool {
         if let Some(now) = self.now()
@@ -286,6 +292,8 @@ impl Store {
             tracing::warn!(lacking, "the cluster goes on without complete and current files of some nodes");
         }
         self.change(|replica| replica.continue_history(clock.now(), resumption));
+        let mut lineages = BTreeMap::new();
+        let mut has_foreign_files = false;
         for mut series in series {
             let saved = series.saved();
             let is_own = saved.node == node.name().as_str();
@@ -301,11 +309,19 @@ impl Store {
             };
             let Some(taking) = self.change(begin) else { return };
             let has_values = !series.reader.entries.is_empty();
+            let is_foreign = self.change(|replica| replica.overrule_foreign(&mut series.reader));
             let mut left_out = 0;
             for group in 0..1 << GROUPS_LOG2 {
                 left_out += self.change(|replica| replica.take_saved(clock.now(), &mut series.reader, group, taking));
                 tokio::task::coop::consume_budget().await;
             }
+            if is_foreign {
+                has_foreign_files = true;
+                continue;
+            }
+            let is_of_era = series.reader.seal.as_ref().is_some_and(|seal| seal.scheme == scheme);
+            let lineage = if is_of_era { series.reader.lineage } else { Lineage::default() };
+            lineages.insert(saved.node.clone(), lineage);
             if let Some(seal) = &series.reader.seal {
                 self.change(|replica| {
                     if replica.scheme() == scheme {
@@ -323,13 +339,16 @@ impl Store {
                 tracing::info!(
                     of = saved.node,
                     left_out,
-                    "the cluster has gone on since these values were saved: the node takes only those that may be missing, and sets \
-                     their files aside"
+                    "the cluster has gone on since these values were saved: the node takes only those that may be missing, and keeps \
+                     their files as `.outdated`"
                 );
                 files.note_outdated(&saved.node);
             }
         }
-        self.change(|replica| replica.resume(clock.now(), clock.time_of_day(), files.are_to_be_replaced()));
+        self.change(|replica| {
+            replica.continue_lineages(lineages);
+            replica.resume(clock.now(), clock.time_of_day(), has_foreign_files || files.are_to_be_replaced());
+        });
     }
 }
 

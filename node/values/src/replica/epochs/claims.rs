@@ -12,14 +12,11 @@ use super::evidence::{Evidence, Inquiry, Witness};
 use super::message::{Message, Report};
 use crate::replica::stored::Stored;
 use crate::replica::stored::arcs::{ArcId, Arcs, GROUPS};
-use crate::replica::stored::durability::Step;
+use crate::replica::stored::durability::{SavePolicy, Step};
 use crate::replica::stored::positions::{Bundle, Position, Replacement};
 
 /// How long an owner waits for reports that it can do without. With them, it also keeps the writes that were open.
 const REPORTED_WITHIN: Duration = Duration::from_secs(2);
-
-/// How long the nodes wait for a missing machine after a stop of all, if another one has files with its arcs.
-const RESUMES_AFTER: Duration = Duration::from_secs(10);
 
 const PROGRESS_EVERY: Duration = Duration::from_secs(1);
 
@@ -132,7 +129,7 @@ impl<W> Epochs<W> {
     }
 
     fn reconsider_claims(&mut self, now: Instant, stored: &mut Stored<W>) {
-        self.gather_evidence(now);
+        self.gather_evidence(now, stored);
         if self.claims.evidence.is_some() {
             self.claims.due.extend(self.claims.open.keys());
         }
@@ -143,7 +140,7 @@ impl<W> Epochs<W> {
         self.finish_if_served(stored);
     }
 
-    fn gather_evidence(&mut self, now: Instant) {
+    fn gather_evidence(&mut self, now: Instant, stored: &Stored<W>) {
         let claims = &mut self.claims;
         claims.reconsider_at = None;
         claims.evidence = None;
@@ -155,7 +152,10 @@ impl<W> Epochs<W> {
             claims.reports.keys().copied().filter(|place| is_present(self.links[*place].process)).collect();
         let witness = |place: &usize| {
             let (report, received) = &claims.reports[place];
-            Witness { node: self.links[*place].process.node, report, received: *received }
+            let link = &self.links[*place];
+            let files_end =
+                if link.process == self.me { &self.lineage.known.files_end } else { &link.lineage.their_files_end };
+            Witness { process: link.process, report, files_end, received: *received }
         };
         let witnesses: Vec<Witness<'_>> = claims.witnesses.iter().map(witness).collect();
         let listed = || self.chosen.lists.past_and_present_owners().map(|owner| owner.process);
@@ -166,7 +166,7 @@ impl<W> Epochs<W> {
             .chain(weighted)
             .collect();
         for witness in &witnesses {
-            unheard.remove(&witness.node);
+            unheard.remove(&witness.process.node);
         }
 
         let overdue_at = claims.began + REPORTED_WITHIN;
@@ -175,18 +175,18 @@ impl<W> Epochs<W> {
             claims.reconsider_at = Some(overdue_at);
             return;
         }
-        let resumes_at = self.active_since.unwrap_or(now) + RESUMES_AFTER;
-        let is_vouched = |owner: u64| witnesses.iter().any(|witness| witness.report.vouches_for.contains(&owner));
+        let is_vouched = |owner: u64| witnesses.iter().any(|witness| witness.vouches_for(owner, &self.lineage.known));
         let bonds = witnesses.iter().flat_map(|witness| witness.bonds(now));
         let unbound_at = bonds.filter(|(owner, _)| !is_vouched(*owner)).map(|(_, until)| until).max();
-        claims.reconsider_at = unbound_at.into_iter().chain([overdue_at, resumes_at]).filter(|at| now < *at).min();
+        claims.reconsider_at = unbound_at.into_iter().chain([overdue_at]).filter(|at| now < *at).min();
         let inquiry = Inquiry {
             now,
             lists: &self.chosen.lists,
             witnesses,
             unheard,
             is_overdue: now >= overdue_at,
-            may_resume: now >= resumes_at,
+            lineage: &self.lineage.known,
+            awaits_files: stored.durability.policy != SavePolicy::Never,
             given_up_before: self.given_up_before,
         };
         claims.evidence = Some(inquiry.conclude(&self.chosen.ring));
@@ -261,9 +261,11 @@ impl<W> Epochs<W> {
         }
     }
 
-    /// A process that has never been an owner keeps what its files had: the holders may all have crashed since.
-    fn may_drop_leftovers(&self) -> bool {
-        self.is_active && self.chosen.lists.is_settled() && self.first_owned.is_some()
+    /// A process that has never been an owner keeps what its files had: the holders may all have crashed since. One that has
+    /// missed the claims of this epoch does not know yet whether they have omitted it.
+    pub(super) fn may_drop_leftovers(&self) -> bool {
+        let has_seen_claims = !self.claims.finished.is_empty();
+        self.is_active && self.chosen.lists.is_settled() && self.first_owned.is_some() && has_seen_claims
     }
 
     fn drop_leftovers(&mut self, stored: &mut Stored<W>, group: u16) {

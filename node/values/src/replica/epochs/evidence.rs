@@ -1,26 +1,40 @@
 //! Whether the reports prove that an owner knows all that was acknowledged in an arc. It is a function of lists and reports.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use smallvec::SmallVec;
-use swimring_membership::{Instant, NodeId};
+use swimring_membership::{Instance, Instant, NodeId};
 use swimring_proto::epochs::{Epoch, List, Lists, Owner};
 use swimring_ring::{KeyHash, Ranking, Ring};
 
 use super::message::Report;
 use super::reporting::place_in;
+use crate::replica::stored::durability::Step;
 use crate::replica::stored::entries::COPIES_MAX;
+use crate::replica::stored::lineage::{FilesEnd, Lineage, Omission, Silence};
 
 /// A report of a process that is present.
 #[derive(Copy, Clone)]
 pub(super) struct Witness<'a> {
-    pub(super) node: NodeId,
+    pub(super) process: Instance,
     pub(super) report: &'a Report,
+    /// See [`Lineage::files_end`].
+    pub(super) files_end: &'a BTreeMap<u64, Step>,
     pub(super) received: Instant,
 }
 
 impl Witness<'_> {
+    pub(super) fn vouches_for(self, process: u64, lineage: &Lineage) -> bool {
+        self.report.vouches_for.contains(&process)
+            && self.inherited_from(process).is_none_or(|files| !lineage.is_outdated(files))
+    }
+
+    fn inherited_from(self, process: u64) -> Option<FilesEnd> {
+        let step = *self.files_end.get(&process).filter(|_| process != self.process.life)?;
+        Some(FilesEnd { process, step })
+    }
+
     /// The processes that may still read under its confirmation, and until when.
     pub(super) fn bonds(self, now: Instant) -> impl Iterator<Item = (u64, Instant)> {
         let bonds = self
@@ -41,8 +55,9 @@ pub(super) struct Inquiry<'a> {
     pub(super) unheard: BTreeSet<NodeId>,
     /// Whether those have had their time.
     pub(super) is_overdue: bool,
-    /// Whether a machine that has not returned after a stop of all nodes has had its time.
-    pub(super) may_resume: bool,
+    pub(super) lineage: &'a Lineage,
+    /// Whether the owner saves. A holder without its files may then still get them.
+    pub(super) awaits_files: bool,
     pub(super) given_up_before: Epoch,
 }
 
@@ -54,7 +69,7 @@ pub(super) enum Verdict {
     MayHaveLost,
     /// A report or the end of a lease will decide.
     Pending,
-    /// It needs a holder that is absent.
+    /// It needs a holder that is absent, or the files of one.
     Missing,
 }
 
@@ -64,6 +79,8 @@ enum Fate {
     /// A witness has all that it has confirmed. These processes may still read under that.
     Vouched {
         bound_to: Vec<u64>,
+        /// The synced files on which that rests. They could be a snapshot.
+        by_files: Option<FilesEnd>,
     },
     /// Its directory has reported, without complete files.
     Returned {
@@ -71,7 +88,6 @@ enum Fate {
     },
     Unheard,
     Absent,
-    GivenUp,
 }
 
 /// An earlier epoch with an owner for which no witness vouches.
@@ -81,8 +97,13 @@ struct Doubted {
     ranking: Ranking,
     /// In the order of the list.
     fates: Vec<Fate>,
-    /// Whether all nodes have stopped since, and the absent ones have had their time.
-    resumes: bool,
+    /// The witness with the name or the directory of each.
+    stand_ins: Vec<Option<u64>>,
+    silences: BTreeSet<Silence>,
+    is_settled: bool,
+    is_given_up: bool,
+    is_overdue: bool,
+    awaits_files: bool,
 }
 
 #[derive(Debug)]
@@ -95,32 +116,45 @@ pub(super) struct Evidence {
 }
 
 impl Inquiry<'_> {
-    fn fate_of(&self, epoch: Epoch, owner: &Owner) -> Fate {
-        if let Some(witness) =
-            self.witnesses.iter().find(|witness| witness.report.vouches_for.contains(&owner.process.life))
-        {
-            Fate::Vouched { bound_to: witness.bonds(self.now).map(|(owner, _)| owner).collect() }
+    fn fate_of(&self, owner: &Owner) -> Fate {
+        let process = owner.process.life;
+        if let Some(witness) = self.witnesses.iter().find(|witness| witness.vouches_for(process, self.lineage)) {
+            let bound_to = witness.bonds(self.now).map(|(owner, _)| owner).collect();
+            Fate::Vouched { bound_to, by_files: witness.inherited_from(process) }
         } else if let Some(witness) = self.witnesses.iter().find(|witness| witness.report.directory == owner.directory)
         {
             Fate::Returned { has_files: witness.report.has_files }
         } else if self.unheard.contains(&owner.process.node) {
             Fate::Unheard
-        } else if epoch < self.given_up_before {
-            Fate::GivenUp
         } else {
             Fate::Absent
         }
     }
 
+    fn stand_in_for(&self, owner: &Owner) -> Option<u64> {
+        let stands_in = |witness: &&Witness<'_>| {
+            witness.process.node == owner.process.node || witness.report.directory == owner.directory
+        };
+        self.witnesses.iter().find(stands_in).map(|witness| witness.process.life)
+    }
+
     fn doubt(&self, ring: &Ring, list: List) -> Option<Doubted> {
-        let fates: Vec<Fate> = list.owners.iter().map(|owner| self.fate_of(list.epoch, owner)).collect();
+        let fates: Vec<Fate> = list.owners.iter().map(|owner| self.fate_of(owner)).collect();
         // No witness is bound to a process that it vouches for, so each owner proves its own arcs.
         if fates.iter().all(|fate| matches!(fate, Fate::Vouched { .. })) {
             return None;
         }
-        let is_new = |witness: &Witness<'_>| witness.report.first_owned.is_none_or(|first| first > list.epoch);
-        let resumes = self.may_resume && self.unheard.is_empty() && self.witnesses.iter().all(is_new);
-        Some(Doubted { ranking: ring.ranking_of(list.ring_members()), list, fates, resumes })
+        Some(Doubted {
+            ranking: ring.ranking_of(list.ring_members()),
+            fates,
+            stand_ins: list.owners.iter().map(|owner| self.stand_in_for(owner)).collect(),
+            silences: self.lineage.silences.iter().filter(|silence| silence.epoch == list.epoch).copied().collect(),
+            is_settled: list.epoch == self.lists.settled(),
+            is_given_up: list.epoch < self.given_up_before,
+            is_overdue: self.is_overdue,
+            awaits_files: self.awaits_files,
+            list,
+        })
     }
 
     /// `ring` is any ring with the cluster's placement.
@@ -140,23 +174,68 @@ impl Inquiry<'_> {
 }
 
 impl Doubted {
-    /// The places of an arc's holders, the owner first.
+    /// The places of an arc's holders, the owner first. None if it cannot have been served.
     fn holders(&self, arc: KeyHash) -> SmallVec<[usize; COPIES_MAX + 1]> {
         let holders = self.ranking.owners(arc, usize::from(self.list.copies) + 1);
-        holders.iter().filter_map(|holder| place_in(&self.list, holder.id)).collect()
+        let places: SmallVec<[usize; COPIES_MAX + 1]> =
+            holders.iter().filter_map(|holder| place_in(&self.list, holder.id)).collect();
+        let process = |place: usize| self.list.owners[place].process.life;
+        let was_silent = |place: &usize| {
+            self.silences.contains(&Silence::between(self.list.epoch, process(places[0]), process(*place)))
+        };
+        if !self.silences.is_empty() && places.iter().any(was_silent) { SmallVec::new() } else { places }
     }
 
-    fn verdict(&self, holders: &[usize]) -> Verdict {
+    /// Whether a holder may have better files than it has reported, for an arc whose highest position has this stamp.
+    fn lacks_files(&self, fate: &Fate, stamp: Epoch) -> bool {
+        // All holders have saved the stamps of a settled epoch.
+        let are_old = self.is_settled && stamp < self.list.epoch;
+        match fate {
+            Fate::Vouched { .. } => false,
+            Fate::Returned { has_files } => !has_files || are_old,
+            Fate::Unheard | Fate::Absent => true,
+        }
+    }
+
+    fn is_awaited(&self, fate: &Fate, stamp: Epoch) -> bool {
+        !self.is_given_up && (*fate == Fate::Absent || self.awaits_files && self.lacks_files(fate, stamp))
+    }
+
+    /// Those of an arc that gets the stamp of `epoch`.
+    fn omissions(&self, arc: KeyHash, stamp: Epoch, epoch: Epoch) -> Vec<Omission> {
+        let holders = self.holders(arc);
+        let mut trusted = None;
+        for place in &holders {
+            match self.fates[*place] {
+                Fate::Vouched { by_files: None, .. } => return Vec::new(),
+                Fate::Vouched { by_files, .. } => trusted = by_files,
+                _ => {}
+            }
+        }
+        let omitted = holders.into_iter().filter(|place| self.lacks_files(&self.fates[*place], stamp));
+        let omission = |place: usize| {
+            let holder = self.list.owners[place].name.clone();
+            Omission { epoch, holder, stand_in: self.stand_ins[place], trusted }
+        };
+        omitted.map(omission).collect()
+    }
+
+    fn verdict(&self, holders: &[usize], stamp: Epoch) -> Verdict {
         let Some(owner) = holders.first().map(|place| self.list.owners[*place].process.life) else {
             return Verdict::Proven;
         };
         let has_any = |is_it: &dyn Fn(&Fate) -> bool| holders.iter().any(|place| is_it(&self.fates[*place]));
-        let resumes = self.resumes && has_any(&|fate| *fate == Fate::Returned { has_files: true });
-        if has_any(&|fate| matches!(fate, Fate::Vouched { bound_to } if !bound_to.contains(&owner))) {
+        // Files could be a snapshot, so a holder that is about to report gets its time.
+        let trusts_files = self.is_overdue || !has_any(&|fate| *fate == Fate::Unheard);
+        let proves = |fate: &Fate| match fate {
+            Fate::Vouched { bound_to, by_files } => !bound_to.contains(&owner) && (by_files.is_none() || trusts_files),
+            _ => false,
+        };
+        if has_any(&proves) {
             Verdict::Proven
         } else if has_any(&|fate| matches!(fate, Fate::Vouched { .. } | Fate::Unheard)) {
             Verdict::Pending
-        } else if has_any(&|fate| *fate == Fate::Absent) && !resumes {
+        } else if has_any(&|fate| self.is_awaited(fate, stamp)) {
             Verdict::Missing
         } else {
             Verdict::MayHaveLost
@@ -173,11 +252,16 @@ impl Evidence {
     /// For an arc whose highest reported position has this stamp.
     pub(super) fn verdict(&self, arc: KeyHash, stamp: Epoch) -> Verdict {
         let before_lists = self.before_lists.filter(|(first, _)| stamp < *first).map(|(_, verdict)| verdict);
-        let verdicts = self.open_for(stamp).map(|doubted| doubted.verdict(&doubted.holders(arc)));
+        let verdicts = self.open_for(stamp).map(|doubted| doubted.verdict(&doubted.holders(arc), stamp));
         match verdicts.chain(before_lists).max().unwrap_or(Verdict::Proven) {
             Verdict::MayHaveLost if self.awaits_leftovers => Verdict::Pending,
             verdict => verdict,
         }
+    }
+
+    /// The holders without whose files an arc gets the stamp of `epoch`.
+    pub(super) fn omissions(&self, arc: KeyHash, stamp: Epoch, epoch: Epoch) -> impl Iterator<Item = Omission> {
+        self.open_for(stamp).flat_map(move |doubted| doubted.omissions(arc, stamp, epoch))
     }
 
     /// The names of the holders because of which an arc is missing, or may have lost writes.
@@ -185,10 +269,10 @@ impl Evidence {
         let mut names = Vec::new();
         for doubted in self.open_for(stamp) {
             let holders = doubted.holders(arc);
-            if doubted.verdict(&holders) == verdict {
+            if doubted.verdict(&holders, stamp) == verdict {
                 let blamed = holders
                     .iter()
-                    .filter(|place| verdict != Verdict::Missing || doubted.fates[**place] == Fate::Absent);
+                    .filter(|place| verdict != Verdict::Missing || doubted.is_awaited(&doubted.fates[**place], stamp));
                 names.extend(blamed.map(|place| doubted.list.owners[*place].name.as_str()));
             }
         }
@@ -198,7 +282,7 @@ impl Evidence {
 
 #[cfg(test)]
 mod tests {
-    use swimring_membership::Instance;
+    use swimring_proto::epochs::EpochId;
     use swimring_ring::Placement;
 
     use super::*;
@@ -217,8 +301,13 @@ mod tests {
         }
     }
 
-    /// For an arc that the processes 1 and 2 have held in epoch 2.
     fn verdict(reports: &[Report], change: fn(&mut Inquiry<'_>)) -> Verdict {
+        let (evidence, arc) = inquire(reports, &Lineage::default(), change);
+        evidence.verdict(arc, 2)
+    }
+
+    /// For an arc that the processes 1 and 2 have held in the settled epoch 2. Files of process 1 end at step 5.
+    fn inquire(reports: &[Report], lineage: &Lineage, change: fn(&mut Inquiry<'_>)) -> (Evidence, KeyHash) {
         let id = |node: u64| NodeId::from_u128(node.into());
         let owner = |node| Owner {
             process: Instance { node: id(node), life: node },
@@ -230,21 +319,29 @@ mod tests {
         let held = List { epoch: 2, copies: 1, owners: vec![owner(1), owner(2)] };
         let ring = Ring::build(Placement { arcs_log2: 8 }, held.ring_members());
         let of_first = (0..256).map(|arc| KeyHash(arc << 56)).find(|arc| ring.owner(*arc) == Ok(id(1))).unwrap();
-        let lists = Lists::blank(0).followed_by(held).followed_by(List { epoch: 3, copies: 1, owners: vec![owner(9)] });
+        let mut lists =
+            Lists::blank(0).followed_by(held).followed_by(List { epoch: 3, copies: 1, owners: vec![owner(9)] });
         let now = Instant::ORIGIN;
-        let witnesses =
-            reports.iter().map(|report| Witness { node: id(report.directory), report, received: now }).collect();
+        lists.note_settled(EpochId { era: 0, epoch: 2 });
+        let files_end = &[(1, 5)].into();
+        let process =
+            |report: &Report| Instance { node: id(report.directory), life: *report.vouches_for.last().unwrap() };
+        let witnesses = reports
+            .iter()
+            .map(|report| Witness { process: process(report), report, files_end, received: now })
+            .collect();
         let mut inquiry = Inquiry {
             now,
             lists: &lists,
             witnesses,
             unheard: [].into(),
             is_overdue: true,
-            may_resume: false,
+            lineage,
+            awaits_files: true,
             given_up_before: 0,
         };
         change(&mut inquiry);
-        inquiry.conclude(&ring).verdict(of_first, 2)
+        (inquiry.conclude(&ring), of_first)
     }
 
     #[test]
@@ -267,10 +364,47 @@ mod tests {
     }
 
     #[test]
-    fn it_resumes_by_itself_only_from_files_and_if_no_present_process_is_as_old_as_the_epoch() {
-        let after_the_wait = |reports: &[Report]| verdict(reports, |inquiry| inquiry.may_resume = true);
-        assert_eq!(after_the_wait(&[report(1, 11), report(3, 13)]), Verdict::MayHaveLost);
-        assert_eq!(after_the_wait(&[report(1, 11), report(3, 3)]), Verdict::Missing);
-        assert_eq!(after_the_wait(&[Report { has_files: false, ..report(1, 11) }, report(3, 13)]), Verdict::Missing);
+    fn a_holder_on_an_empty_directory_is_awaited_if_the_owner_saves() {
+        let reports = [Report { has_files: false, ..report(1, 11) }, report(2, 12)];
+        assert_eq!(verdict(&reports, |_| ()), Verdict::Missing);
+        assert_eq!(verdict(&reports, |inquiry| inquiry.awaits_files = false), Verdict::MayHaveLost);
+        assert_eq!(verdict(&reports, |inquiry| inquiry.given_up_before = 3), Verdict::MayHaveLost);
+    }
+
+    #[test]
+    fn holders_whose_files_lack_the_stamp_of_the_settled_epoch_are_awaited() {
+        let (evidence, arc) = inquire(&[report(1, 11), report(2, 12)], &Lineage::default(), |_| ());
+        assert_eq!(evidence.verdict(arc, 1), Verdict::Missing);
+    }
+
+    #[test]
+    fn files_prove_nothing_if_their_process_is_known_to_have_synced_more() {
+        let restarted = [Report { vouches_for: vec![1, 11], ..report(1, 11) }];
+        for (step, verdict) in [(5, Verdict::Proven), (6, Verdict::Missing)] {
+            let lineage = Lineage { synced: [(1, step)].into(), ..Lineage::default() };
+            let (evidence, arc) = inquire(&restarted, &lineage, |_| ());
+            assert_eq!(evidence.verdict(arc, 2), verdict);
+        }
+    }
+
+    #[test]
+    fn an_epoch_in_which_owner_and_holder_never_met_needs_no_witness() {
+        for (other, verdict) in [(2, Verdict::Proven), (3, Verdict::Missing)] {
+            let lineage = Lineage { silences: [Silence::between(2, other, 1)].into(), ..Lineage::default() };
+            let (evidence, arc) = inquire(&[], &lineage, |_| ());
+            assert_eq!(evidence.verdict(arc, 2), verdict);
+        }
+    }
+
+    #[test]
+    fn an_absent_holder_counts_as_omitted_unless_another_one_kept_running() {
+        let omissions = |report| {
+            let (evidence, arc) = inquire(&[report], &Lineage::default(), |_| ());
+            Vec::from_iter(evidence.omissions(arc, 2, 3))
+        };
+        assert_eq!(omissions(report(1, 1)), []);
+        let trusted = Some(FilesEnd { process: 1, step: 5 });
+        let omission = Omission { epoch: 3, holder: "2".into(), stand_in: None, trusted };
+        assert_eq!(omissions(Report { vouches_for: vec![1, 11], ..report(1, 11) }), [omission]);
     }
 }

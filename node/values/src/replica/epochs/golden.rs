@@ -1,4 +1,4 @@
-//! The bytes that stores of 0.1.4 send each other under epochs. They never change.
+//! The bytes that stores send each other under epochs. They never change.
 
 use swimring_membership::codec::Slice;
 use swimring_proto::epochs::EpochId;
@@ -6,6 +6,7 @@ use swimring_proto::epochs::EpochId;
 use super::frame::OpenFrame;
 use super::message::{Message, Receipt, Report, Segment};
 use crate::golden::assert_golden;
+use crate::replica::golden::{LINEAGE, lineage};
 use crate::replica::stored::arcs::{ArcId, Arcs};
 use crate::replica::stored::encoding::Item;
 use crate::replica::stored::past::History;
@@ -81,4 +82,5 @@ fn each_message_keeps_its_bytes() {
     assert_golden(Message::MayHaveLost(["a".into()].into()), &[12, 1, 1, b'a']);
     assert_golden(Message::GiveUp, &[13]);
     assert_golden(Message::Overwritten { arc: ARC, count: 2 }, &[14, 21, 22, 2]);
+    assert_golden(Message::Lineage(lineage()), &[&[15], LINEAGE].concat());
 }

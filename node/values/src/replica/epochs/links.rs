@@ -1,7 +1,7 @@
 //! The streams between a store and the others in one epoch, and the calls that carry them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::{Index, IndexMut};
+use std::ops::{Index, IndexMut, Range};
 use std::time::Duration;
 
 use swimring_membership::codec::Slice;
@@ -10,6 +10,7 @@ use swimring_proto::epochs::Owner;
 
 use super::Epochs;
 use super::frame::Target;
+use super::lineage::Exchange;
 use super::message::{Message, Receipt, Segment};
 use super::stream::{Inbound, Outbound};
 use super::waiters::Obstacle;
@@ -37,6 +38,7 @@ pub(super) struct Link {
     pub(super) process: Instance,
     pub(super) outbound: Outbound,
     pub(super) inbound: Inbound,
+    pub(super) lineage: Exchange,
     /// When the last segment was sent for which there is a receipt.
     pub(super) answered_for: Option<Instant>,
     pub(super) is_full: bool,
@@ -90,6 +92,10 @@ impl Links {
         self.last_request
     }
 
+    pub(super) fn places(&self) -> Range<usize> {
+        0..self.all.len()
+    }
+
     /// Adds a link if there is none.
     pub(super) fn place_of(&mut self, process: Instance) -> usize {
         *self.places.entry(process).or_insert_with(|| {
@@ -97,6 +103,7 @@ impl Links {
                 process,
                 outbound: Outbound::default(),
                 inbound: Inbound::default(),
+                lineage: Exchange::default(),
                 answered_for: None,
                 is_full: false,
                 is_present: true,
@@ -201,7 +208,7 @@ impl IndexMut<usize> for Links {
 impl<W> Epochs<W> {
     /// Sends a message to all owners, and to the other processes that have reported.
     pub(super) fn tell_all(&mut self, message: &Message<'_>) {
-        for place in 0..self.links.all.len() {
+        for place in self.links.places() {
             if self.links[place].process != self.me {
                 self.links.send(place, message);
             }

@@ -10,6 +10,7 @@ use crate::replica::stored::arcs::{ArcId, Arcs};
 use crate::replica::stored::durability::Step;
 use crate::replica::stored::encoding::{Item, decode, encode_long};
 use crate::replica::stored::entries::Entry;
+use crate::replica::stored::lineage::Lineage;
 use crate::replica::stored::past::History;
 use crate::replica::stored::positions::{Bundle, Position};
 
@@ -111,6 +112,8 @@ pub(super) enum Message<'a> {
         arc: ArcId,
         count: u64,
     },
+    /// Since 0.1.5: all of it in the first frame of a stream, and then its news.
+    Lineage(Lineage),
 }
 
 /// What a process tells an owner of itself, once it has stopped confirming for earlier epochs.
@@ -121,9 +124,9 @@ pub(super) struct Report {
     pub(super) vouches_for: Vec<u64>,
     /// For how many more milliseconds each of these processes may read under its confirmation.
     pub(super) bound_ms: BTreeMap<u64, u16>,
-    /// The first epoch in which it was an owner.
+    /// The first epoch in which it was an owner. Only 0.1.4 reads it.
     pub(super) first_owned: Option<Epoch>,
-    /// Whether it has started with files of this era.
+    /// Whether its files go back to the first of the lists that name its directory.
     pub(super) has_files: bool,
     pub(super) given_up_before: Epoch,
     pub(super) history: History,

@@ -68,6 +68,7 @@ impl<W> Epochs<W> {
         *lease = (now + BOUND_FOR).max(*lease);
         let place = self.links.place_of(from);
         self.links.resume(place);
+        self.links[place].lineage.was_heard = true;
         self.links[place].inbound.handle_segment(&segment);
         while let Some(bytes) = self.links[place].inbound.poll_frame() {
             let frame = Frame { now, from: place, clock, receives: Default::default(), fetched: Vec::new() };
@@ -131,6 +132,7 @@ impl<W> Epochs<W> {
                 stored.hear_history(now, report.history);
                 self.given_up_before = self.given_up_before.max(report.given_up_before);
                 self.claims.add_report(now, from, report);
+                self.share_lineage();
                 if self.has_missing() {
                     self.links.send(from, &Message::Awaits(self.claims.awaited.clone()));
                 }
@@ -147,9 +149,16 @@ impl<W> Epochs<W> {
                 self.claims.awaited_by.remove(&from);
                 self.claims.finished.insert(from);
                 self.claims.finished_in = stored.durability.last_step;
+                if self.may_drop_leftovers() {
+                    self.claims.due.extend(0..GROUPS);
+                }
             }
             Message::WentOn(arc, position) => self.note_went_on(now, stored, arc, position),
             Message::MayHaveLost(members) => _ = self.losses.add(now, self.epoch(), &members),
+            Message::Lineage(lineage) => {
+                self.hear_lineage(stored, &lineage);
+                self.links[from].lineage.their_files_end.extend(lineage.files_end);
+            }
             Message::GiveUp => self.note_given_up(now, stored),
         }
         Ok(())
@@ -253,7 +262,6 @@ impl<W> Epochs<W> {
         entries: Vec<Change>,
     ) {
         let saved = saved.filter(|saved| saved.scheme == self.positions.scheme);
-        self.has_files |= saved.is_some();
         let mut wanted = Arcs::default();
         for bundle in saved.map_or(&[][..], |saved| saved.group(group)) {
             self.followed = self.followed.max(bundle.position.stamp);

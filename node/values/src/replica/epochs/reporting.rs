@@ -10,6 +10,7 @@ use super::Epochs;
 use super::message::{Message, Report, item_of};
 use crate::replica::stored::Stored;
 use crate::replica::stored::arcs::{ArcId, Arcs, GROUPS};
+use crate::replica::stored::durability::SavePolicy;
 use crate::replica::stored::positions::Bundle;
 
 impl<W> Epochs<W> {
@@ -64,7 +65,11 @@ impl<W> Epochs<W> {
     }
 
     fn own_report(&mut self, now: Instant, stored: &Stored<W>) -> Report {
-        let vouches_for = [&stored.durability.predecessors[..], &[self.me.life]].concat();
+        let before_files = || self.chosen.lists.owners_until(self.lineage.known.began_after);
+        let saves = stored.durability.policy != SavePolicy::Never;
+        let has_files = saves && before_files().all(|owner| owner.directory != self.chosen.directory);
+        let mut vouches_for = [&stored.durability.predecessors[..], &[self.me.life]].concat();
+        vouches_for.retain(|process| before_files().all(|owner| owner.process.life != *process));
         // The earlier process may have confirmed to any owner.
         let inherited =
             self.active_since.filter(|_| !stored.durability.predecessors.is_empty()).map(|since| since + BOUND_FOR);
@@ -79,7 +84,7 @@ impl<W> Epochs<W> {
             bound_ms: bound_ms.collect(),
             vouches_for,
             first_owned: self.first_owned,
-            has_files: self.has_files,
+            has_files,
             given_up_before: self.given_up_before,
             history: stored.history(now),
             orphans: BTreeSet::new(),

@@ -12,6 +12,7 @@ use super::message::Message;
 use super::reporting::place_in;
 use crate::replica::stored::Stored;
 use crate::replica::stored::arcs::{ArcId, Arcs};
+use crate::replica::stored::lineage::Lineage;
 use crate::replica::stored::positions::{Bundle, Holders, Position, PositionNote, Replacement};
 
 impl<W> Epochs<W> {
@@ -26,7 +27,7 @@ impl<W> Epochs<W> {
             self.claims.open.insert(group, claim);
             return;
         }
-        let proven = self.judge(now, group, &claim.arcs.without(&behind));
+        let proven = self.judge(now, stored, group, &claim.arcs.without(&behind));
         for (holders, arcs) in proven.split_by(|number| self.holders_of(ArcId { group, number })) {
             // Their reports say what they lack.
             if places(holders).all(|place| self.claims.witnesses.contains(&place)) {
@@ -74,12 +75,13 @@ impl<W> Epochs<W> {
     }
 
     /// Returns the arcs that may be served, of those at their highest position. Notes which are missing or may have lost writes.
-    fn judge(&mut self, now: Instant, group: u16, arcs: &Arcs) -> Arcs {
+    fn judge(&mut self, now: Instant, stored: &mut Stored<W>, group: u16, arcs: &Arcs) -> Arcs {
         let Some(evidence) = &self.claims.evidence else { return Arcs::default() };
         let start_of = |number| self.positions.scheme.division.start_of(ArcId { group, number });
         let stamp_of = |number| self.positions.of(ArcId { group, number }).stamp;
         let mut proven = Arcs::default();
         let mut lost = BTreeSet::new();
+        let mut omissions = BTreeSet::new();
         self.claims.missing.remove(&group);
         for (verdict, arcs) in arcs.split_by(|number| evidence.verdict(start_of(number), stamp_of(number))) {
             // All groups are alike, so one arc of each soon names all members.
@@ -89,6 +91,11 @@ impl<W> Epochs<W> {
                     .flat_map(|number| evidence.blamed(start_of(number), stamp_of(number), verdict))
                     .map(String::from)
             };
+            if verdict <= Verdict::MayHaveLost
+                && let Some(number) = arcs.iter().next()
+            {
+                omissions.extend(evidence.omissions(start_of(number), stamp_of(number), self.epoch()));
+            }
             match verdict {
                 Verdict::Proven => proven.add(&arcs),
                 Verdict::MayHaveLost => {
@@ -102,6 +109,7 @@ impl<W> Epochs<W> {
                 }
             }
         }
+        self.hear_lineage(stored, &Lineage { omissions, ..Lineage::default() });
         if self.losses.add(now, self.epoch(), &lost) {
             self.tell_all(&Message::MayHaveLost(lost));
         }

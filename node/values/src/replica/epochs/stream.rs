@@ -26,6 +26,8 @@ pub(super) struct Outbound {
     /// The messages of the next frame, and the first change among them.
     open: OpenFrame,
     first_open_step: Option<Step>,
+    /// The last change that the stream has carried.
+    pub(super) last_step: Step,
     /// The segments that are not known to have arrived, from the number `received` on.
     pieces: VecDeque<Piece>,
     piece_bytes: usize,
@@ -49,6 +51,7 @@ impl Outbound {
     /// Notes that the last message carries this change.
     pub(super) fn note_step(&mut self, step: Step) {
         self.first_open_step.get_or_insert(step);
+        self.last_step = step;
     }
 
     /// Whether the receiver has confirmed all changes up to this one that were meant for it.

@@ -5,6 +5,7 @@ use swimring_membership::codec;
 use super::notes::{EarlierFile, Note, Stamp};
 use crate::replica::outages::Losses;
 use crate::replica::stored::durability::{Seal, Step};
+use crate::replica::stored::lineage::Lineage;
 use crate::replica::stored::log::{Checkpoint, Record, Records};
 
 /// The version of the format, which each block names.
@@ -28,6 +29,10 @@ pub(crate) struct Trailer {
     /// `None` if they have not changed.
     pub(crate) losses: Option<Losses>,
     pub(crate) seal: Option<Seal>,
+    /// `None` if there is no news.
+    pub(crate) lineage: Option<Lineage>,
+    /// Whether the files have to be set aside before this batch.
+    pub(crate) overrules_files: bool,
     /// The last change that the batch has.
     pub(crate) step: Step,
     pub(crate) checkpoint: Checkpoint,
@@ -50,6 +55,9 @@ impl Batch {
         }
         if let Some(seal) = &self.trailer.seal {
             Note::Seal(seal.clone()).encode(&mut trailer);
+        }
+        if let Some(lineage) = &self.trailer.lineage {
+            Note::Lineage(lineage.clone()).encode(&mut trailer);
         }
         codec::encode(&Record::Checkpoint(self.trailer.checkpoint.clone()), &mut trailer);
 

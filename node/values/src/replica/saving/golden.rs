@@ -1,10 +1,10 @@
-//! The bytes that 0.1.3 and 0.1.4 have added to saved files, and to what starting nodes say about them. They never change.
+//! The bytes that releases since 0.1.3 have added to saved files, and to what starting nodes say about them. They never change.
 
 use swimring_membership::codec;
 
 use super::notes::{Moment, Note};
 use super::start::{Addendum, Facts, Saved, StartStatus};
-use crate::replica::golden::{MISSING, OUTAGES, losses};
+use crate::replica::golden::{LINEAGE, MISSING, OUTAGES, lineage, losses};
 use crate::replica::stored::arcs::{ArcId, Arcs, Division};
 use crate::replica::stored::durability::Seal;
 use crate::replica::stored::log::Checkpoint;
@@ -45,6 +45,11 @@ fn positions_and_seals_keep_their_bytes() {
 }
 
 #[test]
+fn a_note_of_the_lineage_keeps_its_bytes() {
+    assert_golden_note(Note::Lineage(lineage()), &[&[2, 0, 22, 0x80, 4][..], LINEAGE].concat());
+}
+
+#[test]
 fn the_status_of_a_starting_node_keeps_its_bytes() {
     let history = History { since: 2, forgotten: 3 };
     let checkpoint =
@@ -62,6 +67,7 @@ fn the_status_of_a_starting_node_keeps_its_bytes() {
         is_waiting: true,
         is_earlier: false,
         addendum: Addendum { members: Some(8), losses: losses(), time_of_day_ms: 9 },
+        downtime: None,
     };
     let of_0_1_2 = vec![1, 2, 3, 1, 1, b'a', 4, 5, 6, 2, 3, 7, 1, 1, b'b', 1];
     let of_addendum = [&[1, 8][..], OUTAGES, MISSING, &[9]].concat();

@@ -8,6 +8,7 @@ use swimring_membership::codec::{self, Slice};
 
 use crate::replica::outages::Losses;
 use crate::replica::stored::durability::Seal;
+use crate::replica::stored::lineage::Lineage;
 use crate::replica::stored::log::{NOTE_PREFIX, Record};
 use crate::replica::stored::past::Coverage;
 use crate::replica::stored::positions::PositionNote;
@@ -20,6 +21,8 @@ pub(super) enum Note {
     /// Since 0.1.4. The log writes these.
     Positions(PositionNote),
     Seal(Seal),
+    /// Since 0.1.5, in the era of the seal before it.
+    Lineage(Lineage),
 }
 
 /// Precedes each checkpoint.

@@ -13,6 +13,7 @@ use crate::replica::stored::cells::Layout;
 use crate::replica::stored::durability::Seal;
 use crate::replica::stored::encoding::Item;
 use crate::replica::stored::entries::{Change, Edited, Entries, Entry, KeyValue, StoreLimits};
+use crate::replica::stored::lineage::Lineage;
 use crate::replica::stored::log::{Checkpoint, Record};
 use crate::replica::stored::positions::Positions;
 
@@ -43,6 +44,8 @@ pub struct Reader {
     pub(crate) positions: Option<Positions>,
     /// Of the last checkpoint.
     pub(crate) seal: Option<Seal>,
+    /// In the era of that seal.
+    pub(crate) lineage: Lineage,
     now: Instant,
     time_of_day_ms: u64,
     allocate: fn(&[u8], &[u8]) -> KeyValue,
@@ -59,6 +62,7 @@ impl Reader {
             losses: None,
             positions: None,
             seal: None,
+            lineage: Lineage::default(),
             now,
             time_of_day_ms: time_of_day.as_millis() as u64,
             allocate,
@@ -123,7 +127,13 @@ impl Reader {
                 Record::Remove(key_hash, key) => match Note::decode(&record) {
                     Some(Note::Losses(losses)) => self.losses = Some(losses),
                     Some(Note::Positions(note)) => Positions::replay(&mut self.positions, &mut self.entries, note),
-                    Some(Note::Seal(found)) => seal = Some(found),
+                    Some(Note::Seal(found)) => {
+                        if self.seal.as_ref().is_none_or(|last| last.scheme != found.scheme) {
+                            self.lineage = Lineage::default();
+                        }
+                        seal = Some(found);
+                    }
+                    Some(Note::Lineage(news)) => self.lineage.append(news),
                     Some(Note::Stamp(_)) => {}
                     None => self
                         .entries

@@ -23,6 +23,8 @@ pub(crate) struct Durability {
     pub(crate) saved_step: Step,
     /// The earlier processes whose complete files this one has.
     pub(crate) predecessors: Vec<u64>,
+    /// Whether the files may have acknowledged writes that the cluster lacks. They are set aside before the next batch.
+    pub(crate) is_overruled: bool,
 }
 
 impl Durability {

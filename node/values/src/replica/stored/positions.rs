@@ -105,6 +105,10 @@ impl Positions {
         self.bundle(arc).map_or(Position::UNSTAMPED, |bundle| bundle.position)
     }
 
+    pub(crate) fn last_stamp(&self) -> Epoch {
+        self.groups.iter().flatten().map(|bundle| bundle.position.stamp).max().unwrap_or(0)
+    }
+
     pub(crate) fn arcs_where(&self, group: u16, holds: impl Fn(Position) -> bool) -> Arcs {
         let mut arcs = Arcs::default();
         for bundle in self.group(group).iter().filter(|bundle| holds(bundle.position)) {

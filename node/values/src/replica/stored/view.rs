@@ -45,6 +45,7 @@ pub(crate) struct PresentMember {
     pub(crate) has_weight: bool,
     /// Whether its release knows collections, and takes their edits instead of whole values.
     pub(crate) has_collections: bool,
+    pub(crate) knows_lineage: bool,
 }
 
 #[derive(Debug)]
@@ -93,6 +94,7 @@ impl PresentMember {
             joins: record.phase() == Phase::Joining,
             has_weight: record.profile().weight > 0,
             has_collections: record.formats().contains(Formats::COLLECTIONS),
+            knows_lineage: record.formats().contains(Formats::LINEAGE),
         }
     }
 }

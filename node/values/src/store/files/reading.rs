@@ -7,6 +7,7 @@ use std::time::Duration;
 use swimring_membership::Instant;
 use swimring_runtime::transport::system::{SaveDirectory, System};
 
+use super::aside::set_of;
 use super::{DAMAGED, File, Files};
 use crate::replica::saving::blocks::FileName;
 use crate::replica::saving::notes::Stamp;
@@ -43,8 +44,10 @@ impl Files {
         system: Arc<dyn System>,
         node: String,
     ) -> io::Result<(Self, Vec<Series>)> {
-        let mut names: Vec<FileName> = directory.list()?.iter().filter_map(|name| FileName::parse(name)).collect();
+        let listed = directory.list()?;
+        let mut names: Vec<FileName> = listed.iter().filter_map(|name| FileName::parse(name)).collect();
         names.sort();
+        let numbers = names.iter().map(|name| name.number).chain(listed.iter().filter_map(|name| set_of(name)));
         let mut files = Self {
             directory,
             system,
@@ -55,7 +58,8 @@ impl Files {
             replaced: 0,
             is_rewriting: false,
             rewritten_until: 0,
-            next_number: names.iter().map(|name| name.number.saturating_add(1)).max().unwrap_or(1),
+            next_number: numbers.max().unwrap_or(0).saturating_add(1),
+            overruled: None,
             damaged_bytes: 0,
         };
         let mut all = Vec::new();
@@ -81,7 +85,7 @@ impl Files {
             }
             let is_obsolete = |name: &&FileName| expected.iter().all(|file| file.name != **name);
             for name in names[..*at].iter().filter(is_obsolete) {
-                tracing::info!(file = %name, "later files have replaced this one: the node sets it aside");
+                tracing::info!(file = %name, "later files have replaced this one: the node keeps it as `.outdated`");
                 self.obsolete.push(name.clone());
             }
             later = &names[*at..];

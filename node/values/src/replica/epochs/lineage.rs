@@ -1,0 +1,177 @@
+//! How stores exchange and save their [`Lineage`], and find out that the cluster has gone on without their files.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use swimring_membership::Instant;
+use swimring_proto::epochs::{Epoch, List};
+
+use super::Epochs;
+use super::message::Message;
+use crate::replica::stored::Stored;
+use crate::replica::stored::arcs::GROUPS;
+use crate::replica::stored::durability::{SavePolicy, Step};
+use crate::replica::stored::lineage::{Lineage, Omission, Silence};
+
+/// How long after a sync the store tells others of it. That can cost a call to each owner, so it grows with these.
+const NOTICE_AFTER: Duration = Duration::from_millis(250);
+const NOTICE_AFTER_PER_OWNER: Duration = Duration::from_millis(10);
+
+#[derive(Debug, Default)]
+pub(super) struct OwnLineage {
+    pub(super) known: Lineage,
+    /// What the files lack of it. `None`: everything.
+    unsaved: Option<Lineage>,
+    /// This node, and those whose files it has taken.
+    names: BTreeSet<String>,
+    pub(super) notice_at: Option<Instant>,
+}
+
+/// What two stores have told each other in this epoch.
+#[derive(Debug, Default)]
+pub(super) struct Exchange {
+    /// Whether the other store has got all of this one's lineage, and gets its news.
+    is_open: bool,
+    told_step: Step,
+    /// Whether any segment of the other store has arrived.
+    pub(super) was_heard: bool,
+    /// See [`Lineage::files_end`].
+    pub(super) their_files_end: BTreeMap<u64, Step>,
+}
+
+impl<W> Epochs<W> {
+    /// Continues the lineages of the files that the store has taken, which are given by the names of their nodes.
+    pub(crate) fn continue_lineages(&mut self, stored: &mut Stored<W>, saved: BTreeMap<String, Lineage>) {
+        let began_after = saved.values().map(|lineage| lineage.began_after).min().unwrap_or(self.epoch());
+        let known = &mut self.lineage.known;
+        for lineage in saved.values() {
+            known.append(lineage.clone());
+        }
+        known.began_after = began_after;
+        // An operator may have copied the files of an omitted node into this directory.
+        let is_news = |omission: &&Omission| {
+            saved.get(&omission.holder).is_some_and(|lineage| !lineage.omissions.contains(omission))
+        };
+        stored.durability.is_overruled |=
+            known.omissions.iter().filter(is_news).any(|omission| known.may_have_lost(omission));
+        self.lineage.names.extend(saved.into_keys());
+    }
+
+    /// For a store that has voided its positions in this era. The other stores may still have their streams of the present epoch.
+    pub(crate) fn begin_again(&mut self) {
+        self.lineage.known.began_after = self.epoch();
+        self.followed = self.epoch() + 1;
+    }
+
+    /// Whether the files that were taken lack the stamps which this process must have saved.
+    pub(crate) fn has_old_files_of(&self, process: u64) -> bool {
+        let lists = &self.chosen.lists;
+        self.followed < lists.settled()
+            && lists.owners_until(lists.settled()).any(|owner| owner.process.life == process)
+    }
+
+    /// The voters of a reset do not know who has held what in the epochs that they have missed.
+    pub(super) fn note_missed_reset(&self, stored: &mut Stored<W>) {
+        let has_missed = self.followed > 0 && self.chosen.lists.was_reset_without(self.followed);
+        stored.durability.is_overruled |= has_missed && !stored.entries.is_empty();
+    }
+
+    /// Sends all of the lineage to the stores that lack it. Nothing is sent to a process before it is in the view.
+    pub(super) fn share_lineage(&mut self) {
+        self.lineage.names.extend(self.view.own.as_ref().map(|own| own.name.to_string()));
+        for place in self.links.places() {
+            let link = &mut self.links[place];
+            let member = self.view.others.get(&link.process.node).filter(|member| member.process == link.process);
+            if !link.lineage.is_open && member.is_some_and(|member| member.knows_lineage) {
+                link.lineage.is_open = true;
+                self.links.send(place, &Message::Lineage(self.lineage.known.clone()));
+            }
+        }
+    }
+
+    /// Passes new omissions on, so that they precede each stamp that follows from them.
+    pub(super) fn hear_lineage(&mut self, stored: &mut Stored<W>, heard: &Lineage) {
+        let news = self.lineage.known.hear(heard);
+        if let Some(unsaved) = &mut self.lineage.unsaved {
+            unsaved.hear(&news);
+        }
+        if news.omissions.is_empty() {
+            return;
+        }
+        stored.durability.is_overruled |= news.omissions.iter().any(|omission| self.is_overruled_by(stored, omission));
+        let message = Message::Lineage(Lineage { omissions: news.omissions, ..Lineage::default() });
+        for place in self.links.places() {
+            if self.links[place].lineage.is_open {
+                self.links.send(place, &message);
+            }
+        }
+    }
+
+    fn is_overruled_by(&self, stored: &Stored<W>, omission: &Omission) -> bool {
+        self.lineage.names.contains(&omission.holder)
+            && omission.stand_in != Some(self.me.life)
+            && self.lineage.known.may_have_lost(omission)
+            && self.has_entries_from_before(stored, omission.epoch)
+    }
+
+    fn has_entries_from_before(&self, stored: &Stored<W>, epoch: Epoch) -> bool {
+        let mut entries = (0..GROUPS).flat_map(|group| stored.entries.group(group.into()));
+        entries.any(|entry| self.positions.of(self.positions.arc_of(entry.place())).stamp < epoch)
+    }
+
+    /// To be called when an epoch ends. A list can name a process that is dead already.
+    pub(super) fn note_silences(&mut self, stored: &mut Stored<W>, next: &List) {
+        if !self.is_active || self.own_place().is_none() {
+            return;
+        }
+        let is_gone = |process| next.owners.iter().all(|owner| owner.process != process);
+        let owners = (0..self.count_owners()).map(|place| &self.links[place]);
+        let silent = owners.filter(|link| !link.lineage.was_heard && link.process != self.me && is_gone(link.process));
+        let silences = silent.map(|link| Silence::between(self.epoch(), self.me.life, link.process.life)).collect();
+        self.hear_lineage(stored, &Lineage { silences, ..Lineage::default() });
+    }
+
+    pub(super) fn plan_notices(&mut self, now: Instant, stored: &Stored<W>) {
+        if stored.durability.policy == SavePolicy::Synced {
+            let pause = NOTICE_AFTER.max(NOTICE_AFTER_PER_OWNER * self.count_owners() as u32);
+            self.lineage.notice_at.get_or_insert(now + pause);
+        }
+    }
+
+    /// Tells each store how far this one has synced the changes that they share.
+    pub(super) fn send_notices(&mut self, now: Instant, stored: &Stored<W>) {
+        if self.lineage.notice_at.take_if(|at| *at <= now).is_none() {
+            return;
+        }
+        for place in self.links.places() {
+            let link = &mut self.links[place];
+            let step = link.outbound.last_step.max(link.inbound.last_step).min(stored.durability.saved_step);
+            if link.lineage.is_open && link.lineage.told_step < step {
+                link.lineage.told_step = step;
+                let notice = Lineage { synced: [(self.me.life, step)].into(), ..Lineage::default() };
+                self.links.send(place, &Message::Lineage(notice));
+            }
+        }
+    }
+
+    /// Once an epoch is settled, no claim depends on the processes that its list does not name.
+    pub(super) fn forget_earlier_processes(&mut self) {
+        let listed: BTreeSet<u64> = self.chosen.lists.owners().map(|owner| owner.process.life).collect();
+        self.lineage.known.silences.clear();
+        self.lineage.known.synced.retain(|process, _| listed.contains(process));
+        self.lineage.known.files_end.retain(|process, _| listed.contains(process));
+    }
+
+    /// What the next batch has to save, if anything. `needs_all`: the earlier files are about to go.
+    pub(crate) fn take_unsaved_lineage(&mut self, stored: &Stored<W>, needs_all: bool) -> Option<Lineage> {
+        let OwnLineage { known, unsaved, .. } = &mut self.lineage;
+        let step = stored.durability.last_step;
+        let syncs = stored.durability.policy == SavePolicy::Synced;
+        let has_advanced = syncs && known.files_end.insert(self.me.life, step) != Some(step);
+        let Some(mut news) = unsaved.replace(Lineage::default()).filter(|_| !needs_all) else {
+            return Some(known.clone());
+        };
+        news.files_end.extend(has_advanced.then_some((self.me.life, step)));
+        (news != Lineage::default()).then_some(Lineage { began_after: known.began_after, ..news })
+    }
+}
