@@ -129,7 +129,8 @@ impl Survey {
     }
 
     pub(super) fn expiring_certificates(&self) -> Vec<Problem> {
-        let advice = "run `swimring certs renew` for it";
+        let advice = "run `swimring certs renew` for it. With your own CA, an intermediate certificate may be the one that \
+                      expires: `swimring certs show` lists all in its node.pem";
         let mut found = Vec::new();
         for (name, report) in self.basics().filter(|(_, report)| report.certificate_expires_s > 0) {
             let left_s = report.certificate_expires_s.saturating_sub(report.clock_ms / 1_000);

@@ -5,8 +5,9 @@
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::sign::CertifiedKey;
 use swimring_membership::{Name, NodeId};
 use swimring_ring::{Hashing, Placement};
@@ -14,7 +15,7 @@ use x509_parser::time::ASN1Time;
 
 use super::crypto::signing_key;
 use super::identity_text::{read_certificates, read_keys, read_secret};
-use super::tls::check_own;
+use super::tls::{check_own, check_own_at};
 use super::token::Token;
 use super::token_text::InvalidToken;
 
@@ -40,7 +41,8 @@ pub enum IdentityError {
     },
     /// Other users can read a secret.
     #[error(
-        "{path} is readable by other users (mode {mode:o}): run `chmod 600 {path}`. If Kubernetes mounts it, set `defaultMode: 0440` for the secret volume and `fsGroup` in the pod's securityContext"
+        "{path} is readable by other users (mode {mode:o}): {}. If Kubernetes mounts it, set `defaultMode: 0440` for the secret volume and `fsGroup` in the pod's securityContext",
+        how_to_protect(.path, rustix::process::geteuid().as_raw())
     )]
     Exposed {
         /// The file.
@@ -77,6 +79,29 @@ pub(crate) struct Validity {
 }
 
 impl Validity {
+    fn of(certificate: &CertificateDer<'_>) -> Self {
+        let seconds = |time: ASN1Time| u64::try_from(time.timestamp()).unwrap_or(0);
+        match x509_parser::parse_x509_certificate(certificate) {
+            Ok((_, parsed)) => {
+                Self { from: seconds(parsed.validity().not_before), until: seconds(parsed.validity().not_after) }
+            }
+            // webpki has accepted the certificate before, so treat it as valid.
+            Err(_) => Self { from: 0, until: u64::MAX },
+        }
+    }
+
+    /// That of the certificate with whose expiry other nodes begin to refuse the chain. The verifier decides, because
+    /// the file may also have certificates that the chain does not need.
+    fn of_chain(chain: &[CertificateDer<'static>], cas: &[CertificateDer<'static>]) -> Self {
+        if let [own] = chain {
+            return Self::of(own);
+        }
+        let is_accepted_at =
+            |unix_s| check_own_at(chain, cas, UnixTime::since_unix_epoch(Duration::from_secs(unix_s))).is_ok();
+        let usable_to_the_end = chain.iter().map(Self::of).filter(|validity| is_accepted_at(validity.until));
+        usable_to_the_end.max_by_key(|validity| validity.until).unwrap_or_else(|| Self::of(&chain[0]))
+    }
+
     pub(crate) fn seconds(&self) -> u64 {
         self.until.saturating_sub(self.from)
     }
@@ -123,14 +148,7 @@ impl Identity {
     }
 
     pub(crate) fn validity(&self) -> Validity {
-        let seconds = |time: ASN1Time| u64::try_from(time.timestamp()).unwrap_or(0);
-        match x509_parser::parse_x509_certificate(&self.chain[0]) {
-            Ok((_, parsed)) => {
-                Validity { from: seconds(parsed.validity().not_before), until: seconds(parsed.validity().not_after) }
-            }
-            // webpki has accepted the certificate before, so treat it as valid.
-            Err(_) => Validity { from: 0, until: u64::MAX },
-        }
+        Validity::of_chain(&self.chain, &self.cas)
     }
 
     /// The fingerprint of the CA that has signed the node's certificate. Empty if that is no longer valid.
@@ -183,6 +201,20 @@ pub(super) fn hint(problem: &std::io::Error) -> &'static str {
         }
         _ => "",
     }
+}
+
+/// How to hide a secret from all but `user`. If another account owns the file, `chmod` alone would lock that user out.
+fn how_to_protect(path: &Path, user: u32) -> String {
+    use std::os::unix::fs::MetadataExt;
+    let file = path.display();
+    if user == 0 || std::fs::metadata(path).is_ok_and(|metadata| metadata.uid() == user) {
+        return format!("run `chmod 600 {file}`");
+    }
+    format!(
+        "give it to the node's user with `chown {user} {file} && chmod 600 {file}`. For a secret of Compose, do that to its \
+         file on the host; in Swarm, set `uid: \"{user}\"` and `mode: 0400`. A token can also be passed in SWIMRING_TOKEN \
+         instead of a file"
+    )
 }
 
 fn read_cas(path: &Path) -> Result<Vec<CertificateDer<'static>>, IdentityError> {
@@ -250,7 +282,36 @@ pub(crate) fn names(certificate: &CertificateDer<'_>) -> Result<(Name, Name), St
 
 #[cfg(test)]
 mod tests {
+    use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, date_time_ymd};
+
     use super::*;
+
+    #[test]
+    fn a_chain_expires_with_the_first_certificate_that_it_needs() {
+        let key = KeyPair::generate().unwrap();
+        let params = |name: &str, year| {
+            let mut params = CertificateParams::new([name.to_owned()]).unwrap();
+            params.distinguished_name.push(DnType::CommonName, name);
+            params.not_after = date_time_ymd(year, 1, 1);
+            params.is_ca = if name == "node" { IsCa::NoCa } else { IsCa::Ca(BasicConstraints::Unconstrained) };
+            params
+        };
+        let signed = |name, year, by| {
+            params(name, year).signed_by(&key, &Issuer::new(params(by, year), &key)).unwrap().der().clone()
+        };
+        let cas = [signed("root", 2050, "root")];
+        for (intermediates, expected) in [(&[2030][..], 2030), (&[2045], 2040), (&[2020, 2035], 2035)] {
+            let mut chain = vec![signed("node", 2040, "middle")];
+            chain.extend(intermediates.iter().map(|year| signed("middle", *year, "root")));
+            assert_eq!(Validity::of_chain(&chain, &cas).until as i64, date_time_ymd(expected, 1, 1).unix_timestamp());
+        }
+    }
+
+    #[test]
+    fn the_advice_for_a_secret_of_root_does_not_lock_out_the_user_of_the_node() {
+        assert!(how_to_protect(Path::new("/"), 10_001).contains("chown 10001"));
+        assert!(!how_to_protect(Path::new("/"), 0).contains("chown"));
+    }
 
     #[test]
     fn only_the_error_for_a_missing_file_suggests_issuing_a_certificate() {

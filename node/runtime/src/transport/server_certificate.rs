@@ -127,7 +127,7 @@ impl Watcher {
         let Validity { not_before: valid_from, not_after: valid_until } = self.validity;
         let has_warned = std::mem::replace(&mut self.has_warned, now < valid_from || now > valid_until);
         if !has_warned && now > valid_until {
-            tracing::warn!(%file, %valid_until, "the TLS certificate has expired, so clients refuse it: renew it");
+            tracing::warn!(%file, %valid_until, "the TLS certificate has expired, or another one in its chain, so clients may refuse it: renew it");
         } else if !has_warned && now < valid_from {
             tracing::warn!(%file, %valid_from, "the TLS certificate is not valid yet: check this machine's clock");
         }
@@ -175,10 +175,12 @@ impl Files {
             let kinds = "RSA with 2048 to 4096 bits, ECDSA with P-256 or P-384, or Ed25519";
             return Err(of_key(format!("holds a key that is damaged or not supported: use {kinds}")));
         }
-        for (index, (public_key, validity)) in public.into_iter().enumerate() {
+        let first_expiry = public.iter().map(|(_, validity)| validity.not_after).min();
+        for (index, (public_key, mut validity)) in public.into_iter().enumerate() {
             if let Some(key) = usable.iter().find(|key| key.public_key().is_some_and(|own| *own == *public_key)) {
                 // TLS needs the server's own certificate first. Some tools write the chain from its root down.
                 chain[..=index].reverse();
+                validity.not_after = first_expiry.unwrap_or(validity.not_after);
                 return Ok((CertifiedKey::new(chain, Arc::clone(key)), validity));
             }
         }

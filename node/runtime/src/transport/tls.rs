@@ -251,7 +251,7 @@ fn explain_own_certificate(problem: &Error) -> String {
     let format_days = |from: UnixTime, to: UnixTime| format_days(to.as_secs().saturating_sub(from.as_secs()));
     match problem {
         Error::InvalidCertificate(CertificateError::ExpiredContext { time, not_after }) => {
-            format!("the certificate expired {} ago: renew it with `swimring certs renew`", format_days(*not_after, *time))
+            format!("the certificate expired {} ago: renew it with `swimring certs renew`. If it is an intermediate one, get a new chain from your CA", format_days(*not_after, *time))
         }
         Error::InvalidCertificate(CertificateError::NotValidYetContext { time, not_before }) => format!(
             "the certificate becomes valid in {}: check the clocks of this machine and of the one that created it",
