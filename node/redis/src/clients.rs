@@ -16,6 +16,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use self::list::{Clients, Stage};
+pub use self::passwords::Passwords;
 use self::session::Session;
 use self::stream::Stream;
 use crate::counts;
@@ -28,6 +29,7 @@ mod keyed;
 mod list;
 mod nodes;
 mod pacing;
+mod passwords;
 mod pubsub;
 mod quota;
 pub(super) mod renames;
@@ -106,7 +108,8 @@ pub fn needs_password(address: SocketAddr) -> bool {
 /// What all connections share.
 struct Shared {
     redis: Redis,
-    settings: RedisSettings,
+    /// `None`: clients need not log in.
+    passwords: Option<Passwords>,
     clients: Clients,
     commands: metrics::Counter,
     /// Held while a failed login waits for its answer.
@@ -136,12 +139,12 @@ impl Drop for CloseOnDrop<'_> {
 pub async fn serve_all(
     listeners: Vec<RedisListener>,
     redis: Redis,
-    settings: RedisSettings,
+    passwords: Option<Passwords>,
     ending: CancellationToken,
 ) {
     let shared = Arc::new(Shared {
         redis,
-        settings,
+        passwords,
         clients: Clients::default(),
         commands: counts::commands(),
         failed_logins: Mutex::default(),

@@ -1,5 +1,6 @@
 //! The Redis port. Clients can ask any node; the owner of each key runs the command.
 
+use swimring_redis::clients::Passwords;
 #[doc(inline)]
 pub use swimring_redis::clients::{RedisListener, RedisSettings, needs_password};
 use tokio::net::TcpListener;
@@ -20,5 +21,17 @@ pub async fn serve_all(
     settings: RedisSettings,
     ending: CancellationToken,
 ) {
-    swimring_redis::clients::serve_all(listeners, node.redis, settings, ending).await;
+    let passwords = settings.password.map(|password| Passwords::new(&[password]));
+    serve_with_passwords(listeners, node, passwords, ending).await;
+}
+
+/// Like [`serve_all`], for the command, whose passwords can change.
+#[doc(hidden)]
+pub async fn serve_with_passwords(
+    listeners: Vec<RedisListener>,
+    node: Swimring,
+    passwords: Option<Passwords>,
+    ending: CancellationToken,
+) {
+    swimring_redis::clients::serve_all(listeners, node.redis, passwords, ending).await;
 }

@@ -74,7 +74,7 @@ enum MoveNotice {
 
 impl Session {
     pub(super) fn new(shared: Arc<Shared>, client: Arc<Client>) -> Self {
-        let is_authenticated = shared.settings.password.is_none();
+        let is_authenticated = shared.passwords.is_none();
         let subscriptions = Subscriptions::new(shared.redis.clone(), client.id);
         Self {
             shared,

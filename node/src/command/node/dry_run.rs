@@ -16,7 +16,7 @@ use swimring_runtime::transport::socket_directory;
 
 use super::args::NodeArgs;
 use super::passed_listeners::Service;
-use super::{addresses, known_state_directory, listeners, start_failure, validation};
+use super::{addresses, known_state_directory, listeners, passwords, start_failure, validation};
 use crate::command::{Failure, REFUSED, WRONG_USAGE, client_runtime};
 
 const PRIVILEGED_PORTS: Range<u16> = 1..1_024;
@@ -36,6 +36,7 @@ pub(in crate::command) fn dry_run(mut args: NodeArgs) -> Result<(), Failure> {
 
 fn check_machine(args: &NodeArgs, state: Option<&Path>) -> anyhow::Result<()> {
     listeners::certificate(&args.options)?;
+    passwords::watch(&args.options)?;
     check_addresses(&udp_services(&args.options))?;
     let mut tcp_services = listeners::services(args).to_vec();
     match &args.admin {

@@ -18,9 +18,10 @@ use swimring::server::admin::{Admin, AdminAddress, AdminListener, ChangeLog, Ren
 use swimring::server::kv::Store;
 use swimring::server::overview::Overviews;
 use swimring::server::readiness::{self, Departure};
-use swimring::server::redis::{self, RedisListener, RedisSettings};
+use swimring::server::redis::{self, RedisListener};
 use swimring::server::web::{self, WebLimits};
 use swimring::server::{ServerCertificate, client_tcp, dashboard, http, local_host};
+use swimring_redis::clients::Passwords;
 use swimring_runtime::options::table::{LogFormat, NodeOptions};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
@@ -28,6 +29,7 @@ use tokio_util::task::TaskTracker;
 
 use super::args::NodeArgs;
 use super::passed_listeners::{Assigned, Service};
+use super::passwords;
 
 /// Opened before the node starts. Otherwise a node that cannot listen would join, own keys, and have to leave at
 /// once. The service manager may pass several for one service, such as one for IPv4 and one for IPv6.
@@ -40,6 +42,8 @@ pub(super) struct Listeners {
     front_tls: Vec<TcpListener>,
     /// From `--tls-cert` and `--tls-key`.
     certificate: Option<ServerCertificate>,
+    /// `None`: Redis clients need not log in.
+    passwords: Option<Passwords>,
     /// `None` if `--admin` was not given.
     admin: Option<AdminListener>,
 }
@@ -105,11 +109,12 @@ impl Listeners {
         let front = open_service(front, &mut passed).await?;
         let front_tls = open_service(front_tls, &mut passed).await?;
         let certificate = certificate(&args.options)?;
+        let passwords = passwords::watch(&args.options)?;
         let admin = match &args.admin {
             Some(address) => Some(listen_admin(address).await?),
             None => None,
         };
-        Ok(Self { http, metrics, redis, redis_tls, front, front_tls, certificate, admin })
+        Ok(Self { http, metrics, redis, redis_tls, front, front_tls, certificate, passwords, admin })
     }
 
     /// The address of the key-value service, if other machines can connect.
@@ -174,8 +179,8 @@ impl Listeners {
             servers.tasks.spawn(serve_web(listener, router, departure, servers.closing.clone()));
         }
         if !for_redis.is_empty() {
-            let settings = RedisSettings { password: args.options.redis_password.clone() };
-            servers.tasks.spawn(redis::serve_all(for_redis, node.clone(), settings, servers.closing.clone()));
+            let serving = redis::serve_with_passwords(for_redis, node.clone(), self.passwords, servers.closing.clone());
+            servers.tasks.spawn(serving);
         }
         for listener in self.metrics {
             let overviews = Overviews::new(node.clone(), args.options.expect);

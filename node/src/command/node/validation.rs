@@ -43,8 +43,8 @@ fn check_tls(options: &NodeOptions, services: &[Service]) -> Result<(), String> 
 
 fn check_password(options: &NodeOptions, services: &[Service]) -> Result<(), String> {
     match addresses_of(services, &["redis", "redis-tls"]).find(|(_, address)| needs_password(*address)) {
-        Some((name, _)) if options.redis_password.is_none() => Err(format!(
-            "other machines can reach the --{name} address: set SWIMRING_REDIS_PASSWORD, or listen on 127.0.0.1"
+        Some((name, _)) if options.redis_password.is_none() && options.redis_password_file.is_none() => Err(format!(
+            "other machines can reach the --{name} address: set SWIMRING_REDIS_PASSWORD or --redis-password-file, or listen on 127.0.0.1"
         )),
         _ => Ok(()),
     }

@@ -21,7 +21,7 @@ impl Session {
             [user, given] => (&**user, given),
             _ => return Err(syntax_error()),
         };
-        let Some(password) = &self.shared.settings.password else {
+        let Some(passwords) = &self.shared.passwords else {
             if arguments.len() == 2 && user == b"default" {
                 return Ok(Reply::ok());
             }
@@ -29,10 +29,7 @@ impl Session {
                 "AUTH <password> called without any password configured for the default user. Are you sure your configuration is correct?",
             ));
         };
-        // Hashes are compared in constant time.
-        if user != b"default"
-            || blake3::hash(trim_line_breaks(given)) != blake3::hash(trim_line_breaks(password.as_bytes()))
-        {
+        if user != b"default" || !passwords.accepts(given) {
             self.slow_down().await;
             return Err(Reply::Error("WRONGPASS invalid username-password pair or user is disabled.".into()));
         }
@@ -154,10 +151,4 @@ fn label(what: &str, text: &[u8]) -> Result<Bytes, Reply> {
         return Err(Reply::error(format_args!("{what} cannot have more than 1,024 bytes.")));
     }
     Ok(Bytes::copy_from_slice(text))
-}
-
-/// A password without the line breaks at its end: secrets are often stored with one, which not every client sends.
-fn trim_line_breaks(password: &[u8]) -> &[u8] {
-    let end = password.iter().rposition(|byte| !b"\r\n".contains(byte)).map_or(0, |last| last + 1);
-    &password[..end]
 }
