@@ -46,6 +46,7 @@ impl RedisSetup {
             node.add_service(renames::SERVICE, renames::service(store.clone()));
             node.add_service(keyspace::SERVICE, keyspace::service(store.clone(), Arc::clone(&common.own_keys)));
             node.add_service(export::SERVICE, export::service(store.clone()));
+            node.add_service(export::holders::SERVICE, export::holders::service(store.clone()));
             node.add_service(import::SERVICE, import::service(store.clone()));
         }
         Self(common)

@@ -11,12 +11,15 @@ use swimring::membership::codec;
 use swimring::server::admin::AdminAddress;
 use swimring::server::transfer::PATIENCE;
 
-use super::value_parsers::switch;
-use super::{AdminArgs, Failure, INTERNAL_ERROR, REFUSED, client};
+use self::export::Source;
+use super::consent::Consent;
+use super::value_parsers::{path, switch};
+use super::{AdminArgs, Failure, INTERNAL_ERROR, PROBLEM_FOUND, REFUSED, client};
 
 mod destination;
 mod export;
 mod import;
+mod saved_files;
 
 #[derive(Subcommand)]
 pub(super) enum Transfer {
@@ -27,6 +30,10 @@ pub(super) enum Transfer {
         /// Export even if members are dead or cut off; the file then lacks the values that only they have
         #[arg(long, env = "SWIMRING_ALLOW_DEAD", value_parser = switch)]
         allow_dead: bool,
+        /// Read saved files instead of asking a node: the directory of --save, or any one file of a set that was set
+        /// aside. Can be repeated for several nodes; the latest version of a key wins
+        #[arg(long, value_name = "PATH", value_parser = path())]
+        from: Vec<PathBuf>,
         #[command(flatten)]
         options: AdminArgs,
     },
@@ -38,21 +45,32 @@ pub(super) enum Transfer {
         #[arg(long, env = "SWIMRING_REPLACE", value_parser = switch)]
         replace: bool,
         #[command(flatten)]
+        consent: Consent,
+        #[command(flatten)]
         options: AdminArgs,
     },
 }
 
 pub(super) fn run(transfer: &Transfer) -> Result<ExitCode, Failure> {
-    let (Transfer::Export { options, .. } | Transfer::Import { options, .. }) = transfer;
-    let token = options.token()?;
-    let node = Endpoint { address: options.address()?, token };
     let runtime = super::client_runtime()?;
     match transfer {
-        Transfer::Export { file, allow_dead, .. } => {
-            runtime.block_on(export::run(&node, file, *allow_dead, options.json))
+        Transfer::Export { file, from, options, .. } if !from.is_empty() => {
+            runtime.block_on(export_saved_files(from, file, options.json))
         }
-        Transfer::Import { file, replace, .. } => runtime.block_on(import::run(&node, file, *replace, options.json)),
+        Transfer::Export { file, allow_dead, options, .. } => {
+            let source = Source::Cluster { node: &Endpoint::of(options)?, allow_dead: *allow_dead };
+            runtime.block_on(export::run(source, file, options.json)).map(|()| ExitCode::SUCCESS)
+        }
+        Transfer::Import { file, replace, consent, options } => {
+            runtime.block_on(import::run(&Endpoint::of(options)?, file, *replace, consent, options.json))
+        }
     }
+}
+
+async fn export_saved_files(from: &[PathBuf], file: &Path, json: bool) -> Result<ExitCode, Failure> {
+    let contents = saved_files::Contents::read(from)?;
+    export::run(Source::Files(&contents.values), file, json).await?;
+    Ok(if contents.is_damaged { ExitCode::from(PROBLEM_FOUND) } else { ExitCode::SUCCESS })
 }
 
 fn is_standard_stream(file: &Path) -> bool {
@@ -66,6 +84,10 @@ struct Endpoint {
 }
 
 impl Endpoint {
+    fn of(options: &AdminArgs) -> Result<Self, Failure> {
+        Ok(Self { token: options.token()?, address: options.address()? })
+    }
+
     async fn ask<T: DeserializeOwned>(&self, path: &str, question: &impl Serialize) -> Result<T, Failure> {
         let Self { address, token } = self;
         let mut body = Vec::new();

@@ -176,7 +176,7 @@ impl Admin {
     fn router(self) -> Router {
         let kv = http::router(self.node.clone());
         #[cfg(feature = "runtime")]
-        let transfers = transfer::router(self.node.clone());
+        let transfers = transfer::router(self.node.clone(), self.expect);
         #[cfg(not(feature = "runtime"))]
         let transfers = embedded::without_transfers();
         let maps = maps::router(self.node.clone());

@@ -27,15 +27,16 @@ struct Options {
     replace: bool,
 }
 
-pub(super) fn router(node: Swimring) -> Router {
+pub(super) fn router(node: Swimring, expected: usize) -> Router {
     let limit = DefaultBodyLimit::max(OWN_VALUE_BYTES_MAX + BATCH_BYTES_MAX);
-    Router::new().route("/data/export", post(page)).route("/data/import", post(batch).layer(limit)).with_state(node)
+    let export = move |node, options, body| page(node, options, body, expected);
+    Router::new().route("/data/export", post(export)).route("/data/import", post(batch).layer(limit)).with_state(node)
 }
 
 /// Takes a [`Position`], and returns the [`Page`] that begins there.
-async fn page(State(node): State<Swimring>, Query(options): Query<Options>, body: Bytes) -> Encoded {
+async fn page(State(node): State<Swimring>, Query(options): Query<Options>, body: Bytes, expected: usize) -> Encoded {
     let from: Position = codec::decode(&body).map_err(malformed)?;
-    Ok(encode(&export::page(&node.values, &from, options.allow_dead).await.map_err(unavailable)?))
+    Ok(encode(&export::page(&node.values, &from, expected, options.allow_dead).await.map_err(unavailable)?))
 }
 
 /// Takes a list of records, and returns a [`Verdict`] for each.

@@ -96,7 +96,7 @@ impl Drop for Project<'_> {
 }
 
 /// The two ends of a terminal: the user's keyboard, and the standard input of a program.
-fn terminal() -> std::io::Result<(File, File)> {
+pub(crate) fn terminal() -> std::io::Result<(File, File)> {
     let keyboard = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY)?;
     grantpt(&keyboard)?;
     unlockpt(&keyboard)?;

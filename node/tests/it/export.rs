@@ -18,7 +18,7 @@ use swimring::{Copies, Encoding, Method, Store, Turn};
 
 use crate::harness::pair::Pair;
 use crate::harness::process::assert_fails;
-use crate::harness::redis::{REDIS, RedisServer, talk};
+use crate::harness::redis::{REDIS, RedisServer, served, talk};
 use crate::harness::testbed::start_all;
 use crate::harness::{TIMEOUT, Testbed, swimring, text, wait_for_agreement, wait_until};
 
@@ -120,6 +120,57 @@ fn each_value_is_exported_once_from_many_pages_while_keys_move() {
         assert!(output.status.success(), "{}", text(&output.stderr));
         assert!(sorted_records(&[&first, &*output.stdout].concat()) == sorted_records(&file), "after {change}");
     }
+}
+
+#[test]
+fn values_come_back_from_files_that_were_set_aside_and_replace_others_only_with_consent() {
+    let testbed = Testbed::new();
+    let directory = testbed.path_to("values");
+    let start = || testbed.node("a", &[], &[REDIS, &["--save", &directory]].concat());
+    let mut node = start();
+    served(&node, "GET changed");
+    talk(&node, "SET changed old\nSET deleted old\nSET brief v EX 600\nRPUSH list a b");
+    assert_eq!(node.put("plain", "value"), 204);
+    node.stop();
+    let mut aside = String::new();
+    for file in Vec::from_iter(fs::read_dir(&directory).unwrap().map(|file| file.unwrap().path())) {
+        if file.extension().is_some_and(|extension| extension == "values") {
+            aside = format!("{}.aside-1", file.display());
+            fs::rename(file, &aside).unwrap();
+        }
+    }
+    let node = start();
+    served(&node, "GET changed");
+    talk(&node, "SET deleted new\nDEL deleted\nSET changed new");
+
+    let no_node = testbed.path.join("none.sock");
+    wait_until("the latest versions of both sets are exported", || {
+        let both = run(&no_node, &["export", "-", "--from", &directory, "--from", &aside]);
+        let records = if both.status.success() { sorted_records(&both.stdout) } else { Vec::new() };
+        records.len() == 4 && records.contains(&text_record("changed", b"new"))
+    });
+    let file = testbed.path_to("rescued.rdb");
+    assert!(text(&run(&no_node, &["export", &file, "--from", &directory]).stderr).contains(".aside-1"));
+    assert_fails(&run(&node.admin, &["export", &aside]), 2, "--from");
+    assert_eq!(
+        report(&no_node, &["export", &file, "--from", &aside], 0),
+        json!({ "redis_keys": 4, "other_values": 1 })
+    );
+
+    for (typed, code, value) in [("\n", 3, "$3 new"), ("y\n", 0, "$3 old")] {
+        let (mut keyboard, terminal) = crate::development::terminal().unwrap();
+        keyboard.write_all(typed.as_bytes()).unwrap();
+        let mut import = data(&node.admin, &["import", "--replace", &file]);
+        import.stdin(terminal.try_clone().unwrap()).stderr(terminal);
+        assert_eq!(import.output().unwrap().status.code(), Some(code));
+        assert_eq!(talk(&node, "GET changed"), value);
+    }
+    assert_eq!(talk(&node, "LRANGE list 0 -1"), "*2 $1 a $1 b");
+    assert!((400..=600).contains(&talk(&node, "TTL brief")[1..].parse().unwrap()));
+    assert_eq!(node.get("plain").as_deref(), Some("value"));
+
+    fs::write(&aside, "damaged").unwrap();
+    report(&no_node, &["export", &file, "--from", &aside], 1);
 }
 
 fn serve_admin(pair: &Pair) -> PathBuf {

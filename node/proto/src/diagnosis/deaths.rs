@@ -13,6 +13,13 @@ impl Survey {
         death.ago_s < DEATH_IS_NEWS_S && (!is_replaced || may_have_values)
     }
 
+    /// Whether the cluster still lacks a dead member. `swimring check` then fails, and so does an export.
+    pub fn misses(&self, dead: &String) -> bool {
+        let has_too_few = self.members.len() < self.expected.max(2);
+        let is_news = self.dead.iter().any(|death| death.name == *dead && self.is_news(death));
+        has_too_few || is_news || self.gap_members().contains(dead)
+    }
+
     /// Recent deaths are one problem, because they probably have one cause.
     pub(super) fn deaths(&self) -> Vec<Problem> {
         let (recent, past): (Vec<&Death>, Vec<&Death>) = self.dead.iter().partition(|death| self.is_news(death));
@@ -88,4 +95,28 @@ fn describe(deaths: &[&Death], severity: Severity, advice: &str) -> Problem {
     let by = if witnesses.is_empty() { "the others".into() } else { names(&Vec::from_iter(witnesses)) };
     let ago = duration(deaths.iter().map(|death| death.ago_s).min().unwrap_or_default());
     problem(severity, "dead", &members, format!("{}: {by} got no answer {ago} ago", have_vanished(&members)), advice)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::healthy;
+    use super::*;
+
+    #[test]
+    fn a_dead_member_is_missed_exactly_while_it_blocks_restarts() {
+        let dead = String::from("d");
+        for (expected, ago_s, has_gap, is_missed) in [
+            (3, 10, false, false),
+            (1, 10, false, true),
+            (1, DEATH_IS_NEWS_S, false, false),
+            (4, DEATH_IS_NEWS_S, false, true),
+            (3, DEATH_IS_NEWS_S, true, true),
+        ] {
+            let death = Death { name: dead.clone(), ago_s, by: Vec::new() };
+            let mut survey = Survey { expected, dead: vec![death], ..healthy() };
+            survey.members[1].report.gap_members.extend(has_gap.then(|| dead.clone()));
+            assert_eq!(survey.misses(&dead), is_missed, "{survey:?}");
+            assert_eq!(survey.restart_blockers().is_empty(), !is_missed, "{survey:?}");
+        }
+    }
 }

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use swimring_forwarder::wire::Scope;
 use swimring_membership::codec::{self, Blob};
 use swimring_membership::{Instant, State};
+use swimring_ring::KeyHash;
 use swimring_runtime::calls::CallOptions;
 use swimring_runtime::host::Host;
 use swimring_runtime::service::{self, Request, ServiceError, handler};
@@ -17,13 +18,15 @@ use swimring_values::encode;
 use swimring_values::node::Values;
 use swimring_values::replica::stored::counter::KEYS_WITH_KINDS;
 use swimring_values::replica::stored::entity::{MARK, is_removed};
-use swimring_values::replica::stored::entries::Entry;
+use swimring_values::replica::stored::entries::{Entries, Entry};
 use swimring_values::replica::{Access, GROUPS_LOG2};
-use swimring_values::store::{Replica, Store};
+use swimring_values::store::{SavedValues, Store};
 
 use super::{ANSWER_TIMEOUT, Failed, PATIENCE, answer_of};
 use crate::rdb::Record;
 use crate::service::unix_ms;
+
+pub(crate) mod holders;
 
 pub(crate) const SERVICE: &str = "swimring.export";
 
@@ -59,6 +62,19 @@ pub(super) struct Question {
     pub(super) unix_ms: i64,
 }
 
+impl Question {
+    /// For a page to which so many members contribute.
+    fn new(node: &Host, ring: u128, from: &Position, members: usize) -> Result<Self, Failed> {
+        let share = PAGE_BYTES.checked_div(members as u64).ok_or_else(Failed::no_owner)?;
+        let bytes_max = share.clamp(PART_BYTES_MIN, PART_BYTES_MAX);
+        Ok(Self { ring, from: from.clone(), bytes_max, unix_ms: unix_ms(&node.calls().clock) })
+    }
+}
+
+fn group_of(key_hash: u64) -> u16 {
+    (key_hash >> (64 - GROUPS_LOG2)) as u16
+}
+
 /// What one owner has of a page.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Part {
@@ -89,15 +105,14 @@ pub(crate) fn service(store: Store) -> service::Entry {
 
 /// Looks at each group by itself, so that no call waits long.
 async fn part(store: &Store, question: &Question) -> Option<Part> {
-    let part = Part { records: Vec::new(), until: Until::End };
-    let mut listing = Listing { question, asked: store.now()?, part, bytes: 0 };
-    let mut group = (question.from.0 >> (64 - GROUPS_LOG2)) as u16;
+    let mut listing = Listing::new(question, store.now()?);
+    let mut group = group_of(question.from.0);
     while group < 1 << GROUPS_LOG2 && matches!(listing.part.until, Until::End) {
         store.claimed(group.into()).await;
         let now = store.now()?;
         store.with(|replica| {
             if replica.serves_group(question.ring, group)? {
-                listing.add_group(replica, now, group);
+                listing.add_group(replica.entries(), now, group, |key_hash| replica.access(key_hash) == Access::Served);
                 group += 1;
             }
             Some(())
@@ -114,17 +129,21 @@ struct Listing<'a> {
     bytes: u64,
 }
 
-impl Listing<'_> {
-    fn add_group(&mut self, replica: &Replica, now: Instant, group: u16) {
+impl<'a> Listing<'a> {
+    fn new(question: &'a Question, asked: Instant) -> Self {
+        Self { question, asked, part: Part { records: Vec::new(), until: Until::End }, bytes: 0 }
+    }
+
+    fn add_group(&mut self, all: &Entries, now: Instant, group: u16, is_wanted: impl Fn(KeyHash) -> bool) {
         let Question { from: Position(key_hash, key), bytes_max, unix_ms, .. } = self.question;
-        let entries = replica.entries().group(group.into());
+        let entries = all.group(group.into());
         let from = (*key_hash, &**key);
         let positions = entries.iter().enumerate().map(|(at, entry)| ((entry.place().0, entry.content().key()), at));
         // Not sorted as a whole: keys with one tag can fill a group with many pages.
         let mut left: BinaryHeap<_> = positions.filter(|(position, _)| *position >= from).map(Reverse).collect();
         while let Some(Reverse((position @ (key_hash, key), at))) = left.pop() {
             let entry = &entries[at];
-            if !entry.is_live(now) || replica.access(entry.place()) != Access::Served {
+            if !entry.is_live(now) || !is_wanted(entry.place()) {
                 continue;
             }
             // Saves copying a long value that has to wait for its own page.
@@ -132,13 +151,8 @@ impl Listing<'_> {
                 self.part.until = Until::Before(Position(key_hash, key.into()));
                 return;
             }
-            let Some(value) = value_to_export(replica, now, entry) else { continue };
-            let record = Record {
-                key: Blob(key.into()),
-                value: Blob(value),
-                expires_ms: entry.expires().map(|at| unix_ms + at.since(self.asked).as_millis() as i64),
-                copies: (key.first() != Some(&KEYS_WITH_KINDS)).then(|| entry.copies()),
-            };
+            let unix_ms_of = |at: Instant| unix_ms + at.since(self.asked).as_millis() as i64;
+            let Some(record) = record_of(all, now, entry, unix_ms_of) else { continue };
             self.bytes += (record.bytes() + size_of_val(&key_hash)) as u64;
             if self.bytes > *bytes_max && position != from {
                 self.part.until = Until::Before(Position(key_hash, key.into()));
@@ -153,13 +167,31 @@ impl Listing<'_> {
     }
 }
 
+/// The saved values that have not expired at this time of day.
+pub fn saved_records(saved: &SavedValues, unix_ms: u64) -> impl Iterator<Item = Record> {
+    let now = Instant::from_millis(unix_ms);
+    let all = saved.entries();
+    let live = (0..1 << GROUPS_LOG2).flat_map(|group| all.group(group)).filter(move |entry| entry.is_live(now));
+    live.filter_map(move |entry| record_of(all, now, entry, |at| at.as_millis() as i64))
+}
+
+fn record_of(all: &Entries, now: Instant, entry: &Entry, unix_ms_of: impl Fn(Instant) -> i64) -> Option<Record> {
+    let key = entry.content().key();
+    Some(Record {
+        key: Blob(key.into()),
+        value: Blob(value_to_export(all, now, entry)?),
+        expires_ms: entry.expires().map(unix_ms_of),
+        copies: (key.first() != Some(&KEYS_WITH_KINDS)).then(|| entry.copies()),
+    })
+}
+
 /// The whole value of an entry, if readers of its key see it.
-fn value_to_export(replica: &Replica, now: Instant, entry: &Entry) -> Option<Vec<u8>> {
+fn value_to_export(all: &Entries, now: Instant, entry: &Entry) -> Option<Vec<u8>> {
     let key = entry.content().key();
     let value = entry.whole().into_owned();
     let Some(other) = other_encoding(key) else { return Some(value) };
     let rank = |entry: &Entry| (entry.version(), is_entity(entry.content().key()));
-    let is_hidden = replica.get(now, entry.place(), &other).is_some_and(|other| rank(other) > rank(entry));
+    let is_hidden = all.get(now, entry.place(), &other).is_some_and(|other| rank(other) > rank(entry));
     (!is_hidden && !is_removed(key, &value)).then_some(value)
 }
 
@@ -174,13 +206,17 @@ pub(super) fn is_entity(key: &[u8]) -> bool {
 }
 
 /// The page that begins at `from`. Asks all owners, and again while the members change.
-pub async fn page(values: &Values, from: &Position, allow_dead: bool) -> Result<Page, String> {
+///
+/// `expected` is the number of members that the cluster should have.
+pub async fn page(values: &Values, from: &Position, expected: usize, allow_dead: bool) -> Result<Page, String> {
     let node = values.host();
     let give_up = tokio::time::Instant::now() + PATIENCE;
     loop {
-        let attempt = ask_owners(node, from).await;
+        let attempt = match holders::stalled_lists(&node.view()) {
+            Some(lists) => holders::ask(node, &lists, from).await,
+            None => ask_owners(node, from).await,
+        };
         // Checked afterwards: a member may have died while it was asked.
-        let dead = Vec::from_iter(dead_members(node)).join(", ");
         let awaited = values.store().map(|store| store.awaited_members(None)).unwrap_or_default().join(", ");
         if !awaited.is_empty() && values.store().is_some_and(|store| store.follows_epochs()) {
             return Err(format!(
@@ -188,7 +224,8 @@ pub async fn page(values: &Values, from: &Position, allow_dead: bool) -> Result<
                  or run `swimring data give-up` if they are lost for good"
             ));
         }
-        if !allow_dead && !dead.is_empty() {
+        let dead = if allow_dead { String::new() } else { missed_members(node, expected).await.join(", ") };
+        if !dead.is_empty() {
             return Err(format!(
                 "these members are dead or cut off, and may have values that no other member has: {dead}; start them \
                  again, or use --allow-dead to export what the others have"
@@ -208,6 +245,16 @@ pub async fn page(values: &Values, from: &Position, allow_dead: bool) -> Result<
     }
 }
 
+/// The dead members because of which `swimring check` fails.
+async fn missed_members(node: &Host, expected: usize) -> Vec<String> {
+    let mut dead = Vec::from_iter(dead_members(node));
+    if !dead.is_empty() {
+        let survey = node.survey(expected).await;
+        dead.retain(|name| survey.misses(name));
+    }
+    dead
+}
+
 /// The members that are considered dead, and may still come back.
 fn dead_members(node: &Host) -> BTreeSet<String> {
     let view = node.view();
@@ -220,11 +267,7 @@ async fn ask_owners(node: &Host, from: &Position) -> Result<Page, Failed> {
     let view = node.view();
     let owners = view.ring().members().iter().filter(|member| member.weight > 0);
     let owners: Vec<_> = owners.map(|member| member.id).collect();
-    let share = PAGE_BYTES.checked_div(owners.len() as u64).ok_or_else(Failed::no_owner)?;
-    let ring = view.ring().digest();
-    let bytes_max = share.clamp(PART_BYTES_MIN, PART_BYTES_MAX);
-    let unix_ms = unix_ms(&node.calls().clock);
-    let question = encode(&Question { ring, from: from.clone(), bytes_max, unix_ms });
+    let question = encode(&Question::new(node, view.ring().digest(), from, owners.len())?);
     let options = CallOptions::new(SERVICE, "export", question, ANSWER_TIMEOUT).idempotent(true);
     let calls = owners.iter().map(|owner| node.calls().call(options.clone().at(*owner, Scope::Members)));
     let parts = owners.iter().zip(join_all(calls).await).map(|(owner, response)| {

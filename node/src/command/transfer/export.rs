@@ -1,19 +1,27 @@
-//! Writes the pages of a cluster to a file, which gets its name only once it is complete.
+//! Writes the values of a cluster or of saved files to a file, which gets its name only once it is complete.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufWriter, IsTerminal, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde::Serialize;
-use swimring::rdb::{KeyParts, Writer};
+use swimring::rdb::{KeyParts, Record, Writer};
 use swimring::server::transfer::{Page, Position};
+use swimring_redis::transfer::export::saved_records;
+use swimring_values::store::SavedValues;
 
 use super::destination::Destination;
-use super::{Endpoint, is_standard_stream};
+use super::{Endpoint, is_standard_stream, saved_files};
 use crate::command::{EndSignals, Failure, PROBLEM_FOUND, REFUSED, WRONG_USAGE};
+
+/// Where the values come from.
+#[derive(Copy, Clone)]
+pub(super) enum Source<'a> {
+    Cluster { node: &'a Endpoint, allow_dead: bool },
+    Files(&'a SavedValues),
+}
 
 #[derive(Default, Serialize)]
 struct Exported {
@@ -22,7 +30,11 @@ struct Exported {
     other_values: u64,
 }
 
-pub(super) async fn run(node: &Endpoint, file: &Path, allow_dead: bool, json: bool) -> Result<ExitCode, Failure> {
+pub(super) async fn run(source: Source<'_>, file: &Path, json: bool) -> Result<(), Failure> {
+    if saved_files::suffix_of(file).is_some() {
+        let problem = format!("the export would replace the saved file {}; to read that, use --from", file.display());
+        return Err(Failure(WRONG_USAGE, problem));
+    }
     let cannot_create = |problem| Failure(WRONG_USAGE, format!("cannot create {}: {problem}", file.display()));
     let destination =
         if is_standard_stream(file) { None } else { Some(Destination::find(file).map_err(cannot_create)?) };
@@ -31,13 +43,13 @@ pub(super) async fn run(node: &Endpoint, file: &Path, allow_dead: bool, json: bo
         None if io::stdout().is_terminal() => {
             return Err(Failure(WRONG_USAGE, "the export is binary: name a file, or redirect standard output".into()));
         }
-        None => write(node, allow_dead, io::stdout().lock()).await?,
-        Some(Destination::Stream(stream)) => write(node, allow_dead, stream).await?,
+        None => write(source, io::stdout().lock()).await?,
+        Some(Destination::Stream(stream)) => write(source, stream).await?,
         Some(Destination::File(path)) => {
             let mut signals = EndSignals::listen()?;
             let draft = Draft::create(path).map_err(cannot_create)?;
             let written = tokio::select! {
-                written = write(node, allow_dead, &draft.file) => written,
+                written = write(source, &draft.file) => written,
                 () = signals.received(1) => Err(Failure(PROBLEM_FOUND, "the export was interrupted".into())),
             };
             let renamed = written.and_then(|exported| draft.rename().map(|()| exported).map_err(cannot_write));
@@ -56,25 +68,38 @@ pub(super) async fn run(node: &Endpoint, file: &Path, allow_dead: bool, json: bo
     } else {
         outln!("{summary}");
     }
-    Ok(ExitCode::SUCCESS)
+    Ok(())
 }
 
-async fn write(node: &Endpoint, allow_dead: bool, sink: impl Write) -> Result<Exported, Failure> {
-    let unix_s = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-    let mut writer = Writer::new(BufWriter::with_capacity(1 << 16, sink), unix_s).map_err(cannot_write)?;
-    let path = format!("/data/export?allow_dead={allow_dead}");
+async fn write(source: Source<'_>, sink: impl Write) -> Result<Exported, Failure> {
+    let time_of_day = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let mut writer =
+        Writer::new(BufWriter::with_capacity(1 << 16, sink), time_of_day.as_secs()).map_err(cannot_write)?;
     let mut exported = Exported::default();
-    let mut from = Some(Position::default());
-    while let Some(position) = from {
-        let Page { records, next } = node.ask(&path, &position).await?;
-        for record in &records {
-            writer.write(record).map_err(cannot_write)?;
-            match KeyParts::of(&record.key.0) {
-                Some(KeyParts::Map(..)) => exported.other_values += 1,
-                _ => exported.redis_keys += 1,
+    let mut add = |record: &Record| {
+        match KeyParts::of(&record.key.0) {
+            Some(KeyParts::Map(..)) => exported.other_values += 1,
+            _ => exported.redis_keys += 1,
+        }
+        writer.write(record).map_err(cannot_write)
+    };
+    match source {
+        Source::Cluster { node, allow_dead } => {
+            let path = format!("/data/export?allow_dead={allow_dead}");
+            let mut from = Some(Position::default());
+            while let Some(position) = from {
+                let Page { records, next } = node.ask(&path, &position).await?;
+                records.iter().try_for_each(&mut add)?;
+                from = next;
             }
         }
-        from = next;
+        Source::Files(saved) => {
+            for record in saved_records(saved, time_of_day.as_millis() as u64) {
+                add(&record)?;
+                // Lets Ctrl-C interrupt.
+                tokio::task::coop::consume_budget().await;
+            }
+        }
     }
     writer.finish().map_err(cannot_write)?;
     Ok(exported)

@@ -12,6 +12,7 @@ use swimring::rdb::{Item, KeyParts, ReadError, Reader, Reason, Record, Skipped};
 use swimring::server::transfer::{BATCH_BYTES_MAX, Verdict};
 
 use super::{Endpoint, is_standard_stream};
+use crate::command::consent::Consent;
 use crate::command::{Failure, INTERNAL_ERROR, PROBLEM_FOUND, WRONG_USAGE};
 
 /// How many skipped keys the JSON output names for each reason.
@@ -21,11 +22,24 @@ const NAMES_SHOWN: usize = 10;
 /// The longest name that is shown whole, in bytes.
 const NAME_BYTES_MAX: usize = 100;
 
-pub(super) async fn run(node: &Endpoint, path: &Path, replace: bool, json: bool) -> Result<ExitCode, Failure> {
+pub(super) async fn run(
+    node: &Endpoint,
+    path: &Path,
+    replace: bool,
+    consent: &Consent,
+    json: bool,
+) -> Result<ExitCode, Failure> {
     let name = if is_standard_stream(path) { "standard input".into() } else { path.display().to_string() };
     let file = open(path).map_err(|problem| Failure(WRONG_USAGE, format!("cannot open {name}: {problem}")))?;
     let unreadable = |problem: ReadError| Failure(PROBLEM_FOUND, format!("cannot read {name}: {problem}"));
     check(&file).map_err(unreadable).map_err(|Failure(code, why)| Failure(code, why + ". Nothing was imported"))?;
+    if replace {
+        consent.ask(&format!(
+            "--replace discards the present value of each key in {name}, even if it is newer, in the cluster at {}. \
+             `swimring data export` makes a backup.",
+            node.address
+        ))?;
+    }
     let mut import = Import { node, path: format!("/data/import?replace={replace}"), tally: Tally::default() };
     if let Err(Failure(code, why)) = import.all(&file, unreadable).await {
         let stored = import.tally.imported;
