@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use swimring_values::map::LISTED_MAX;
 
 use super::cluster::plain;
+use super::consent::Consent;
 use super::maps::{encoded, request};
 use super::{AdminArgs, Failure, PROBLEM_FOUND};
 
@@ -26,6 +27,8 @@ pub(super) struct EffectsArgs {
     /// Remove them from their values; they will never run
     #[arg(long, requires = "selection", conflicts_with = "retry")]
     discard: bool,
+    #[command(flatten)]
+    consent: Consent,
     #[command(flatten)]
     options: AdminArgs,
 }
@@ -59,6 +62,11 @@ pub(super) fn run(args: &EffectsArgs) -> Result<ExitCode, Failure> {
         |name: &str, value: &Option<String>| Some(format!("{name}={}", encoded(value.as_ref()?.trim().as_bytes())));
     let query: Vec<String> = [parameter("name", &args.name), parameter("id", &args.id)].into_iter().flatten().collect();
     let path = format!("{route}?{}", query.join("&"));
+    if args.discard {
+        let name = args.name.as_ref().map(|name| format!(" named {name}")).unwrap_or_default();
+        let id = args.id.as_ref().map(|id| format!(" with the id {id}")).unwrap_or_default();
+        args.consent.ask(&format!("This discards the failed effects and messages{name}{id}. They will never run."))?;
+    }
     let listing: Listing = super::client_runtime()?.block_on(request(&address, token.as_deref(), method, &path))?;
 
     if args.options.json {

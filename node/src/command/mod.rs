@@ -22,8 +22,10 @@ mod child_node;
 mod client;
 mod cluster;
 mod config;
+mod consent;
 mod demo;
 mod dev;
+mod discarding;
 mod effects;
 mod environment;
 mod jobs;
@@ -54,6 +56,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use self::admin::Request;
 use self::certs::Certs;
 use self::cluster::Inquiry;
+use self::discarding::DiscardingArgs;
 use self::value_parsers::{admin_address, switch};
 
 /// The command worked, but found a problem: a check failed, or a key has no owner.
@@ -370,7 +373,7 @@ enum Command {
         #[arg(long, env = "SWIMRING_WAIT", value_parser = switch)]
         wait: bool,
         #[command(flatten)]
-        options: AdminArgs,
+        options: DiscardingArgs,
     },
 }
 
@@ -460,12 +463,12 @@ fn run(command: Command, unused: &[UnusedVariable]) -> Result<ExitCode, Failure>
         Command::Uncordon(options) => admin::run(&options, &Request::Uncordon),
         Command::Weigh { weight, options } => admin::run(&options, &Request::Weigh(weight)),
         Command::Log { level, options } => admin::run(&options, &Request::Log(level)),
-        Command::Majority(MajorityCommand::Reset(options)) => admin::run(&options, &Request::ResetMajority),
-        Command::Leave { wait, options } => admin::run(&options, &Request::Leave { wait }),
+        Command::Majority(MajorityCommand::Reset(options)) => options.reset_majority(),
+        Command::Leave { wait, options } => options.leave(wait),
 
         Command::Data { command: None, options } => admin::run(&options, &Request::Data),
-        Command::Data { command: Some(DataCommand::Resume(options)), .. } => admin::run(&options, &Request::Resume),
-        Command::Data { command: Some(DataCommand::GiveUp(options)), .. } => admin::run(&options, &Request::GiveUp),
+        Command::Data { command: Some(DataCommand::Resume(options)), .. } => options.resume(),
+        Command::Data { command: Some(DataCommand::GiveUp(options)), .. } => options.give_up(),
         Command::Data { command: Some(DataCommand::Transfer(command)), .. } => transfer::run(&command),
     };
     check_output(code?)
@@ -476,18 +479,18 @@ enum DataCommand {
     #[command(flatten)]
     Transfer(transfer::Transfer),
     /// Let a cluster that starts from saved values continue without the nodes that it waits for; values that only they have are missing
-    /// until they start, or lost for good under --majority
-    Resume(AdminArgs),
+    /// until they start, or discarded under --majority
+    Resume(DiscardingArgs),
     /// Declare the values lost that only dead members have, at all nodes; values that were written under their keys meanwhile replace them
     ///
-    /// Under --majority this is final: these keys are absent or have older values, even if the members return with their files.
-    GiveUp(AdminArgs),
+    /// Under --majority these keys are then absent or have older values. Members that return set their files aside.
+    GiveUp(DiscardingArgs),
 }
 
 #[derive(Subcommand)]
 enum MajorityCommand {
     /// Let a node, and the members that it reaches, serve although they are a minority; only if the other members are gone for good
-    Reset(AdminArgs),
+    Reset(DiscardingArgs),
 }
 
 fn completions(shell: Shell) -> ExitCode {

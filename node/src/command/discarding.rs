@@ -1,0 +1,160 @@
+//! The admin commands that continue without members, and what each will discard by the node's own report.
+
+use std::collections::BTreeSet;
+use std::process::ExitCode;
+
+use clap::Args;
+use hyper::Method;
+use swimring::server::overview::{MemberStatus, Status};
+use swimring_proto::diagnosis::names;
+use swimring_proto::report::DataCounts;
+
+use super::admin::{self, Request};
+use super::consent::Consent;
+use super::{AdminArgs, Failure, client_runtime, maps};
+
+const FILES_ARE_KEPT: &str =
+    "Nodes that return later with saved files set them aside, and `swimring status` tells how to export them.";
+
+#[derive(Args)]
+pub(super) struct DiscardingArgs {
+    #[command(flatten)]
+    consent: Consent,
+    #[command(flatten)]
+    options: AdminArgs,
+}
+
+impl DiscardingArgs {
+    pub(super) fn reset_majority(&self) -> Result<ExitCode, Failure> {
+        self.run(&Request::ResetMajority, |status| Some(cost_of_reset(status)))
+    }
+
+    pub(super) fn resume(&self) -> Result<ExitCode, Failure> {
+        self.run(&Request::Resume, |status| Some(cost_of_resume(status)))
+    }
+
+    pub(super) fn give_up(&self) -> Result<ExitCode, Failure> {
+        self.run(&Request::GiveUp, |status| Some(cost_of_give_up(status)))
+    }
+
+    pub(super) fn leave(&self, wait: bool) -> Result<ExitCode, Failure> {
+        let request = Request::Leave { wait };
+        // A script that stops a node may have no time for a survey.
+        if self.consent.is_interactive() {
+            self.run(&request, cost_of_leave)
+        } else {
+            admin::run(&self.options, &request)
+        }
+    }
+
+    fn run(&self, request: &Request, cost: fn(&Status) -> Option<String>) -> Result<ExitCode, Failure> {
+        let token = self.options.token()?;
+        let address = self.options.address()?;
+        let warning =
+            match client_runtime()?.block_on(maps::request(&address, token.as_deref(), Method::GET, "/cluster")) {
+                Ok(status) => cost(&status),
+                // A repair must not depend on a survey.
+                Err(Failure(_, why)) => Some(format!("This command can discard values, and cannot tell which: {why}")),
+            };
+        if let Some(warning) = warning {
+            self.consent.ask(&warning)?;
+        }
+        admin::run(&self.options, request)
+    }
+}
+
+fn cost_of_reset(status: &Status) -> String {
+    let node = &status.own;
+    let Some(majority) = own(status).and_then(|own| own.report.majority).filter(|report| !report.has_majority) else {
+        return format!("{node} reports no lack of a majority. It refuses a reset unless that changes.");
+    };
+    let reached = names_of(status, |member| member.answered);
+    let mut absent = names_of(status, |member| !member.answered);
+    absent.extend(status.lost.iter().filter(|lost| !lost.is_back).map(|lost| &lost.name));
+    absent.extend(awaited(status));
+    let absent = listed(&(&absent - &reached)).unwrap_or("the other members".into());
+    if majority.voters == 0 {
+        return format!(
+            "{node} knows no cluster yet, and a reset begins a new one without {absent}. If these have a cluster, the \
+             writes of one of the two are discarded when they meet.\n{FILES_ARE_KEPT}"
+        );
+    }
+    format!(
+        "The cluster has {} voters. A reset continues with only {}, and discards the writes that only {absent} had.\n\
+         {FILES_ARE_KEPT}\n\
+         If the other voters are only cut off and still have their majority, they will refuse {node}, and what it has \
+         accepted since the reset is set aside. In that case, repair the network instead.",
+        majority.voters,
+        names(&Vec::from_iter(reached)),
+    )
+}
+
+fn cost_of_resume(status: &Status) -> String {
+    let absent = listed(&awaited(status)).unwrap_or("absent nodes".into());
+    if obeys_majority(status) {
+        return final_loss(&absent);
+    }
+    format!("This continues without the values that only {absent} had. They are missing until their files are back.")
+}
+
+fn cost_of_give_up(status: &Status) -> String {
+    match listed(&gap_members(status)) {
+        None => "No member reports missing values, so this discards nothing unless that changes.".into(),
+        Some(absent) if obeys_majority(status) => final_loss(&absent),
+        Some(absent) => format!(
+            "This declares the values lost that only {absent} had. Values that were written under their keys meanwhile \
+             replace them permanently."
+        ),
+    }
+}
+
+fn final_loss(absent: &str) -> String {
+    format!(
+        "This discards the writes that only {absent} had: their keys become absent, or get older values.\n{FILES_ARE_KEPT}"
+    )
+}
+
+fn cost_of_leave(status: &Status) -> Option<String> {
+    let node = &status.own;
+    let data = data_of(own(status)?)?;
+    let has_successor = status.members.iter().any(|member| member.line.name != *node && member.line.arcs > 0);
+    let is_saved = data.saving.as_ref().is_some_and(|saving| saving.problem.is_none());
+    (data.entries > 0 && !has_successor && !is_saved).then(|| {
+        format!(
+            "No other member can take the {} values of {node}, and those that it has not saved will be lost. \
+             `swimring data export` makes a backup.",
+            data.entries
+        )
+    })
+}
+
+fn own(status: &Status) -> Option<&MemberStatus> {
+    status.members.iter().find(|member| member.line.name == status.own)
+}
+
+fn obeys_majority(status: &Status) -> bool {
+    own(status).is_some_and(|own| own.report.majority.is_some())
+}
+
+fn data_of(member: &MemberStatus) -> Option<&DataCounts> {
+    member.report.basics.as_ref()?.data.as_ref()
+}
+
+fn names_of(status: &Status, is_meant: fn(&MemberStatus) -> bool) -> BTreeSet<&String> {
+    status.members.iter().filter(|member| is_meant(member)).map(|member| &member.line.name).collect()
+}
+
+fn gap_members(status: &Status) -> BTreeSet<&String> {
+    status.members.iter().flat_map(|member| &member.report.gap_members).collect()
+}
+
+/// The members for whose values or files any store waits.
+fn awaited(status: &Status) -> BTreeSet<&String> {
+    let saving = status.members.iter().filter_map(|member| data_of(member)?.saving.as_ref());
+    saving.flat_map(|saving| &saving.awaited).chain(gap_members(status)).collect()
+}
+
+/// `None` if there are none.
+fn listed(members: &BTreeSet<&String>) -> Option<String> {
+    (!members.is_empty()).then(|| names(&Vec::from_iter(members)))
+}
