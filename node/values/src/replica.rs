@@ -22,6 +22,7 @@ use swimring_ring::KeyHash;
 
 #[cfg(feature = "store")]
 pub(crate) use self::epochs::{Receipt, is_segment};
+pub use self::holdings::GroupPositions;
 use self::mode::Mode;
 use self::moving::Moving;
 pub use self::moving::{MESSAGE_BYTES_MAX_MIN, Merger};
@@ -47,6 +48,7 @@ mod files;
 pub mod fuzzing;
 #[cfg(test)]
 mod golden;
+mod holdings;
 mod mode;
 pub mod moving;
 mod outages;

@@ -119,6 +119,9 @@ table! {
     /// Password for Redis clients; required unless --redis and --redis-tls are loopback addresses. Better set
     /// SWIMRING_REDIS_PASSWORD: other users can see the options of a process
     redis_password: Option<String> = optional(password) { value: "PASSWORD", kind: Password, is_secret: true }
+    /// File with the password for Redis clients, or with two during a rotation, one on each line; read again when it
+    /// changes. It overrides --redis-password
+    redis_password_file: Option<PathBuf> = path() { value: "FILE", kind: Path }
     /// Most entries of the key-value store on this node; by default, 1000000, or fewer to fit into the memory limit of
     /// its cgroup
     max_entries: Option<usize> = optional(whole(0..=usize::MAX)) { value: "N", scope: Store }
