@@ -8,6 +8,7 @@ mod journal;
 mod listeners;
 mod logging;
 mod passed_listeners;
+mod passwords;
 mod supervisor;
 #[cfg(feature = "otlp")]
 mod traces;
@@ -209,7 +210,7 @@ fn known_state_directory(host: &HostSettings) -> Option<PathBuf> {
 /// The admin socket may be in the state directory.
 fn make_state_directory(host: &HostSettings) -> anyhow::Result<()> {
     let Some(path) = known_state_directory(host) else { return Ok(()) };
-    let made = std::fs::create_dir_all(&path);
+    let made = swimring_runtime::transport::state_directory::create(&path);
     made.with_context(|| {
         format!("cannot create the state directory {} (choose another one with --state)", path.display())
     })
