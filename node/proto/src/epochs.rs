@@ -245,6 +245,13 @@ pub struct Agreement {
     pub is_confirmed: bool,
 }
 
+/// The values in the files with which a node starts.
+#[derive(Copy, Clone, PartialEq, Eq, Debug)]
+pub struct FoundValues {
+    /// `None`: they were saved without epochs, or their files are damaged.
+    pub era: Option<u64>,
+}
+
 /// Whether a store can begin to follow epochs.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub enum Readiness {

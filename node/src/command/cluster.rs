@@ -441,7 +441,7 @@ fn show_wrapped(start: &str, text: &str) {
     let mut line = start.to_owned();
     let indent = start.chars().count();
     let mut is_empty = true;
-    for word in plain(text).split_whitespace() {
+    for word in unbreakable_parts(&plain(text)) {
         if !is_empty && line.chars().count() + 1 + word.chars().count() > COLUMNS {
             outln!("{line}");
             line = " ".repeat(indent);
@@ -456,6 +456,26 @@ fn show_wrapped(start: &str, text: &str) {
     outln!("{line}");
 }
 
+/// The words of a text. A command in backticks counts as one, so that it can be pasted.
+fn unbreakable_parts(text: &str) -> impl Iterator<Item = &str> {
+    let mut is_in_command = false;
+    let is_break = move |letter: char| {
+        is_in_command ^= letter == '`';
+        letter.is_whitespace() && !is_in_command
+    };
+    text.split(is_break).filter(|part| !part.is_empty())
+}
+
 fn show_event(event: &ClusterEvent) {
     show_wrapped(&format!("{} {:<10} {:<9} ", event.at, event.node, event.kind), &event.text);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_line_ends_within_a_command() {
+        assert!(unbreakable_parts("run  `ls 'a  b'`. Then").eq(["run", "`ls 'a  b'`.", "Then"]));
+    }
 }

@@ -151,5 +151,6 @@ fn voters_that_return_after_a_reset_give_way_and_keep_their_files() {
         sim.settled().await;
         assert_eq!(read_all(&sim.node(0)).await, vec![Ok(Some(2)); KEYS as usize]);
         assert_eq!([0, 1, 2].map(|number| set_aside(&sim, number).is_empty()), [false, false, true]);
+        assert_eq!(problems(&nodes[2]).await.iter().filter(|kind| *kind == "files_set_aside").count(), 2);
     });
 }

@@ -63,8 +63,8 @@ impl ValuesSetup {
         self.loaded = store.read_files(Arc::clone(node.system()), node.name().to_string(), node.hasher()).await?;
         if let Some(loaded) = &self.loaded {
             node.withhold_keys(loaded.has_files());
-            if loaded.has_values() {
-                node.note_saved_values();
+            if let Some(found) = loaded.values() {
+                node.note_saved_values(found);
             }
             if loaded.names_only(node.name().as_str()) {
                 node.note_saved_alone();

@@ -26,7 +26,7 @@ use tokio::sync::{Notify, oneshot};
 
 pub use self::contents::StoredData;
 use self::effects::RecentFailures;
-pub use self::files::offline::{Omissions, SavedValues, suffix_of_saved_file};
+pub use self::files::offline::{LeftOut, SavedValues, suffix_of_saved_file};
 use self::locking::Locked;
 pub use self::operations::{Copied, Mode, Retry, Step};
 pub use self::reserving::Reservation;

@@ -51,8 +51,9 @@ impl Survey {
             );
             let suffix = path.rsplit('.').next().unwrap_or_default();
             let advice = format!(
-                "at {name}, `swimring data export {name}-{suffix}.rdb --from {}` saves their values for `swimring data import`. \
-                 Then remove the files *.{suffix} in that directory; the node never does",
+                "at {name}, `swimring data export {name}-{suffix}.rdb --from {}` saves their values. \
+                 `swimring data import {name}-{suffix}.rdb --replace` restores them, also over later writes; without --replace, \
+                 it only adds absent keys. Then remove the files *.{suffix} in that directory; the node never does",
                 shell_word(path)
             );
             problem(Severity::Warning, "files_set_aside", [name], text, &advice)

@@ -8,7 +8,7 @@ use swimring_membership::{Instant, NodeId};
 use super::Majority;
 use super::message::Status;
 use super::voters::{Edition, Voters};
-use crate::epochs::Lists;
+use crate::epochs::{FoundValues, Lists};
 
 /// Voters refuse a reset once they have had their quorum for so long. Those that return after it meet the other nodes sooner.
 const ESTABLISHED_AFTER: Duration = Duration::from_secs(10);
@@ -105,9 +105,12 @@ impl Side<'_> {
 
 impl Majority {
     /// Notes that this node saves its values. To be called before the first message, which can come before the store runs.
-    pub fn note_saving(&mut self, has_values: bool) {
+    pub fn note_saving(&mut self, found: Option<FoundValues>) {
         self.precedence.saves = true;
-        self.precedence.has_values |= has_values;
+        // If only the state directories were missing, other voters have continued the values.
+        let era = self.state.lists.as_ref().map(Lists::era);
+        self.precedence.has_values |=
+            found.is_some_and(|found| found.era.zip(era).is_none_or(|(saved, own)| saved == own));
     }
 
     pub(super) fn stake(&self, now: Instant) -> Stake {
@@ -180,6 +183,8 @@ pub(super) struct Sender {
 
 #[cfg(test)]
 mod tests {
+    use swimring_membership::{Instance, Rng};
+
     use super::*;
     use crate::epochs::{EPOCHS_SKIPPED, List};
 
@@ -191,6 +196,16 @@ mod tests {
 
     fn prevails(winner: Side<'_>, loser: Side<'_>) -> bool {
         loser.gives_way_to(winner, true) && !winner.gives_way_to(loser, true)
+    }
+
+    #[test]
+    fn saved_values_count_only_for_the_voters_of_their_own_era() {
+        for (era, counts) in [(Some(1), true), (None, true), (Some(2), false)] {
+            let mut rule = Majority::new(Instance { node: NodeId::MAX, life: 1 }, Rng::new(1));
+            rule.state.lists = Some(Lists::blank(1));
+            rule.note_saving(Some(FoundValues { era }));
+            assert_eq!(rule.stake(Instant::ORIGIN).has_values, counts);
+        }
     }
 
     #[test]

@@ -10,6 +10,7 @@ use std::time::Duration;
 use swimring_forwarder::{Admission, Limits};
 use swimring_membership::{Config, Name, NodeId, Preset, Profile, Rng, Settings, Start};
 use swimring_proto::control::Control;
+use swimring_proto::epochs::FoundValues;
 use swimring_proto::hello::Class;
 use swimring_proto::leases;
 use swimring_proto::peers::{Peers, PeersConfig};
@@ -97,7 +98,7 @@ pub struct Prepared {
     calls_socket: Socket,
     withholds_keys: bool,
     has_files: bool,
-    has_saved_values: bool,
+    found_values: Option<FoundValues>,
     has_saved_alone: bool,
 }
 
@@ -196,7 +197,7 @@ impl HostSettings {
             calls_socket,
             withholds_keys: false,
             has_files: false,
-            has_saved_values: false,
+            found_values: None,
             has_saved_alone: false,
         })
     }
@@ -298,8 +299,8 @@ impl Prepared {
     }
 
     /// The node's files have values, so its voters must not give way to those of an empty cluster.
-    pub fn note_saved_values(&mut self) {
-        self.has_saved_values = true;
+    pub fn note_saved_values(&mut self, found: FoundValues) {
+        self.found_values = Some(found);
     }
 
     /// The node's saved values name no other member, so it needs none to start.
@@ -372,7 +373,7 @@ impl Prepared {
             calls_socket,
             withholds_keys,
             has_files,
-            has_saved_values,
+            found_values,
             has_saved_alone,
         } = self;
         let offers = settings.offers();
@@ -411,7 +412,7 @@ impl Prepared {
         }
         control.withhold_keys(clock.now(), withholds_keys);
         if withholds_keys {
-            control.command_majority(clock.now(), |majority| majority.note_saving(has_saved_values));
+            control.command_majority(clock.now(), |majority| majority.note_saving(found_values));
         }
         // Saved values and voters say more exactly than seeds which members a node has to wait for.
         if !has_files && (majority.is_none() || control.majority().count_voters() == 0) {

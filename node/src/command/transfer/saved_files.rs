@@ -30,18 +30,18 @@ impl Contents {
     fn add(&mut self, path: &Path) -> io::Result<()> {
         let set = if fs::metadata(path)?.is_dir() { FileSet::current_in(path)? } else { FileSet::around(path)? };
         let suffix = set.suffix.clone();
-        let omissions = self.values.read(Box::new(set))?;
-        for name in &omissions.replaced_files {
+        let left_out = self.values.read(Box::new(set))?;
+        for name in &left_out.replaced_files {
             errln!(
                 "swimring: left out {name}{suffix}, which later files replace; to export it, copy it to an empty directory"
             );
         }
-        if omissions.damaged_bytes > 0 {
+        if left_out.damaged_bytes > 0 {
             self.is_damaged = true;
             errln!(
                 "swimring: {}: {} bytes of these files are damaged or missing, so values may be absent or outdated",
                 path.display(),
-                omissions.damaged_bytes
+                left_out.damaged_bytes
             );
         }
         Ok(())

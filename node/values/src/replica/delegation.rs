@@ -126,6 +126,10 @@ impl<W> Replica<W> {
         epochs.handle_segment(now, &mut self.stored, from, body)
     }
 
+    pub(crate) fn partial_receipt(&self, from: Instance, receipt: Receipt) -> Option<Receipt> {
+        self.mode.epochs()?.partial_receipt(from, receipt)
+    }
+
     pub fn serves_group(&self, ring: u128, group: u16) -> Option<bool> {
         let epochs = match &self.mode {
             Mode::Epochs(epochs, _) => epochs,

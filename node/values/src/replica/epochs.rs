@@ -233,7 +233,9 @@ impl<W> Epochs<W> {
         self.links.handle_timeout(now);
         self.links.watch(now, self.count_owners());
         self.expire_waiters(now, stored);
-        self.send_notices(now, stored);
+        if self.lineage.notice_at.is_some_and(|at| at <= now) {
+            self.send_notices(now, stored);
+        }
         let has_more = self.advance_claims(now, stored);
         let has_expired = self.sweep(now, stored);
         stored.entries.log.end_step();

@@ -51,7 +51,8 @@ impl<W> Replica<W> {
 
     /// Whether these files are from a cluster or a reset that has given way to the present voters. Their positions are void then.
     pub(crate) fn overrule_foreign(&mut self, reader: &mut Reader) -> bool {
-        let Some(lists) = self.mode.epochs().map(|epochs| epochs.lists()) else { return false };
+        let Mode::Epochs(epochs, _) = &mut self.mode else { return false };
+        let lists = epochs.lists();
         let is_foreign = reader.positions.as_ref().is_some_and(|positions| {
             if positions.scheme.era == lists.era() {
                 lists.precedes_reset_to(positions.last_stamp())
@@ -63,7 +64,9 @@ impl<W> Replica<W> {
         if is_foreign {
             reader.positions = None;
             reader.seal = None;
-            self.stored.durability.is_overruled |= !reader.entries.is_empty();
+            if !reader.entries.is_empty() {
+                epochs.set_files_aside(&mut self.stored);
+            }
         }
         is_foreign
     }

@@ -107,7 +107,7 @@ impl<W> Replica<W> {
         }
         // This node was in a second cluster, whose values give way.
         if had_other_era && !stored.entries.is_empty() {
-            stored.durability.is_overruled = true;
+            epochs.set_files_aside(stored);
             if let Some(own) = &view.own {
                 epochs.note_loss(now, own.name.to_string());
             }

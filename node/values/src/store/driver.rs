@@ -13,7 +13,7 @@ use futures_util::future::Either;
 use futures_util::stream::FuturesUnordered;
 use swimring_forwarder::wire::{Refusal, Scope};
 use swimring_forwarder::{Outcome, Why};
-use swimring_membership::Instant;
+use swimring_membership::{Instance, Instant};
 use swimring_runtime::calls::lanes::yield_once;
 use swimring_runtime::calls::{CallOptions, Calls};
 use swimring_runtime::keeper::Keeper;
@@ -51,7 +51,7 @@ pub(crate) fn service(store: Arc<OnceLock<Store>>) -> Entry {
         }
         match store.change(|replica| replica.handle_segment(received, caller, &body)) {
             Some(receipt) if receipt.confirms => answered(encode(&receipt)),
-            Some(receipt) => Either::Right(Box::pin(store.clone().confirm_once_saved(receipt))),
+            Some(receipt) => Either::Right(Box::pin(store.clone().confirm_once_saved(caller, receipt))),
             None => answered(Vec::new()),
         }
     };
@@ -59,7 +59,7 @@ pub(crate) fn service(store: Arc<OnceLock<Store>>) -> Entry {
 }
 
 impl Store {
-    async fn confirm_once_saved(self, mut receipt: Receipt) -> Result<Bytes, ServiceError> {
+    async fn confirm_once_saved(self, from: Instance, mut receipt: Receipt) -> Result<Bytes, ServiceError> {
         let saved = async {
             loop {
                 let next_write = self.0.saved.notified();
@@ -70,6 +70,9 @@ impl Store {
             }
         };
         receipt.confirms = tokio::time::timeout(DISK_AWAITED_FOR, saved).await.is_ok();
+        if !receipt.confirms {
+            receipt = self.with(|replica| replica.partial_receipt(from, receipt)).flatten().unwrap_or(receipt);
+        }
         Ok(encode(&receipt).into())
     }
 

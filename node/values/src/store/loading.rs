@@ -13,6 +13,7 @@ use futures_util::future::join_all;
 use swimring_forwarder::wire::{Refusal, Scope};
 use swimring_forwarder::{Outcome, Why};
 use swimring_membership::NodeId;
+use swimring_proto::epochs::FoundValues;
 use swimring_ring::KeyHasher;
 use swimring_runtime::calls::CallOptions;
 use swimring_runtime::host::{CALL_TIMEOUT, Host, StartError};
@@ -53,8 +54,9 @@ pub(crate) struct Loaded {
 }
 
 impl Loaded {
-    pub(crate) fn has_values(&self) -> bool {
-        self.series.iter().any(|series| !series.reader.entries.is_empty())
+    pub(crate) fn values(&self) -> Option<FoundValues> {
+        let series = self.series.iter().find(|series| !series.reader.entries.is_empty())?;
+        Some(FoundValues { era: series.reader.positions.as_ref().map(|positions| positions.scheme.era) })
     }
 
     /// Whether the files say that no other node's files are needed.

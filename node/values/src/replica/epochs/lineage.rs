@@ -1,6 +1,7 @@
 //! How stores exchange and save their [`Lineage`], and find out that the cluster has gone on without their files.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::time::Duration;
 
 use swimring_membership::Instant;
@@ -13,9 +14,9 @@ use crate::replica::stored::arcs::GROUPS;
 use crate::replica::stored::durability::{SavePolicy, Step};
 use crate::replica::stored::lineage::{Lineage, Omission, Silence};
 
-/// How long after a sync the store tells others of it. That can cost a call to each owner, so it grows with these.
-const NOTICE_AFTER: Duration = Duration::from_millis(250);
-const NOTICE_AFTER_PER_OWNER: Duration = Duration::from_millis(10);
+/// The pause between two notices of syncs to one store. Each can cost a call, so it grows with the owners.
+const NOTICE_EVERY: Duration = Duration::from_millis(250);
+const NOTICE_EVERY_PER_OWNER: Duration = Duration::from_millis(10);
 
 #[derive(Debug, Default)]
 pub(super) struct OwnLineage {
@@ -24,6 +25,8 @@ pub(super) struct OwnLineage {
     unsaved: Option<Lineage>,
     /// This node, and those whose files it has taken.
     names: BTreeSet<String>,
+    /// The entries with earlier stamps are in files that this process has set aside.
+    set_aside_in: Epoch,
     pub(super) notice_at: Option<Instant>,
 }
 
@@ -33,6 +36,7 @@ pub(super) struct Exchange {
     /// Whether the other store has got all of this one's lineage, and gets its news.
     is_open: bool,
     told_step: Step,
+    paused_until: Instant,
     /// Whether any segment of the other store has arrived.
     pub(super) was_heard: bool,
     /// See [`Lineage::files_end`].
@@ -52,9 +56,15 @@ impl<W> Epochs<W> {
         let is_news = |omission: &&Omission| {
             saved.get(&omission.holder).is_some_and(|lineage| !lineage.omissions.contains(omission))
         };
-        stored.durability.is_overruled |=
-            known.omissions.iter().filter(is_news).any(|omission| known.may_have_lost(omission));
+        if known.omissions.iter().filter(is_news).any(|omission| known.may_have_lost(omission)) {
+            self.set_files_aside(stored);
+        }
         self.lineage.names.extend(saved.into_keys());
+    }
+
+    pub(crate) fn set_files_aside(&mut self, stored: &mut Stored<W>) {
+        stored.durability.is_overruled = true;
+        self.lineage.set_aside_in = self.epoch();
     }
 
     /// For a store that has voided its positions in this era. The other stores may still have their streams of the present epoch.
@@ -71,9 +81,11 @@ impl<W> Epochs<W> {
     }
 
     /// The voters of a reset do not know who has held what in the epochs that they have missed.
-    pub(super) fn note_missed_reset(&self, stored: &mut Stored<W>) {
+    pub(super) fn note_missed_reset(&mut self, stored: &mut Stored<W>) {
         let has_missed = self.followed > 0 && self.chosen.lists.was_reset_without(self.followed);
-        stored.durability.is_overruled |= has_missed && !stored.entries.is_empty();
+        if has_missed && !stored.entries.is_empty() {
+            self.set_files_aside(stored);
+        }
     }
 
     /// Sends all of the lineage to the stores that lack it. Nothing is sent to a process before it is in the view.
@@ -98,7 +110,9 @@ impl<W> Epochs<W> {
         if news.omissions.is_empty() {
             return;
         }
-        stored.durability.is_overruled |= news.omissions.iter().any(|omission| self.is_overruled_by(stored, omission));
+        if news.omissions.iter().any(|omission| self.is_overruled_by(stored, omission)) {
+            self.set_files_aside(stored);
+        }
         let message = Message::Lineage(Lineage { omissions: news.omissions, ..Lineage::default() });
         for place in self.links.places() {
             if self.links[place].lineage.is_open {
@@ -111,12 +125,12 @@ impl<W> Epochs<W> {
         self.lineage.names.contains(&omission.holder)
             && omission.stand_in != Some(self.me.life)
             && self.lineage.known.may_have_lost(omission)
-            && self.has_entries_from_before(stored, omission.epoch)
+            && self.has_entries_with(stored, self.lineage.set_aside_in..omission.epoch)
     }
 
-    fn has_entries_from_before(&self, stored: &Stored<W>, epoch: Epoch) -> bool {
+    fn has_entries_with(&self, stored: &Stored<W>, stamps: Range<Epoch>) -> bool {
         let mut entries = (0..GROUPS).flat_map(|group| stored.entries.group(group.into()));
-        entries.any(|entry| self.positions.of(self.positions.arc_of(entry.place())).stamp < epoch)
+        entries.any(|entry| stamps.contains(&self.positions.of(self.positions.arc_of(entry.place())).stamp))
     }
 
     /// To be called when an epoch ends. A list can name a process that is dead already.
@@ -131,26 +145,28 @@ impl<W> Epochs<W> {
         self.hear_lineage(stored, &Lineage { silences, ..Lineage::default() });
     }
 
-    pub(super) fn plan_notices(&mut self, now: Instant, stored: &Stored<W>) {
-        if stored.durability.policy == SavePolicy::Synced {
-            let pause = NOTICE_AFTER.max(NOTICE_AFTER_PER_OWNER * self.count_owners() as u32);
-            self.lineage.notice_at.get_or_insert(now + pause);
-        }
-    }
-
     /// Tells each store how far this one has synced the changes that they share.
     pub(super) fn send_notices(&mut self, now: Instant, stored: &Stored<W>) {
-        if self.lineage.notice_at.take_if(|at| *at <= now).is_none() {
+        if stored.durability.policy != SavePolicy::Synced {
             return;
         }
+        let pause = NOTICE_EVERY.max(NOTICE_EVERY_PER_OWNER * self.count_owners() as u32);
+        self.lineage.notice_at = None;
         for place in self.links.places() {
             let link = &mut self.links[place];
             let step = link.outbound.last_step.max(link.inbound.last_step).min(stored.durability.saved_step);
-            if link.lineage.is_open && link.lineage.told_step < step {
-                link.lineage.told_step = step;
-                let notice = Lineage { synced: [(self.me.life, step)].into(), ..Lineage::default() };
-                self.links.send(place, &Message::Lineage(notice));
+            let exchange = &mut link.lineage;
+            if !exchange.is_open || step <= exchange.told_step {
+                continue;
             }
+            if now < exchange.paused_until {
+                self.lineage.notice_at = self.lineage.notice_at.into_iter().chain([exchange.paused_until]).min();
+                continue;
+            }
+            exchange.told_step = step;
+            exchange.paused_until = now + pause;
+            let notice = Lineage { synced: [(self.me.life, step)].into(), ..Lineage::default() };
+            self.links.send(place, &Message::Lineage(notice));
         }
     }
 

@@ -62,6 +62,9 @@ pub(crate) struct Receipt {
     /// The last change that they have made at the sender.
     #[serde(skip)]
     pub(crate) step: Step,
+    /// The changes of all segments before this one are on the disk.
+    #[serde(skip)]
+    pub(super) saved_before: u64,
 }
 
 #[derive(PartialEq, Debug, Serialize, Deserialize)]

@@ -86,14 +86,6 @@ impl<W> Epochs<W> {
             .collect()
     }
 
-    /// The ids of the processes whose confirmed writes this store has.
-    pub(crate) fn vouches_for(&self, stored: &Stored<W>) -> Vec<u64> {
-        let before_files = || self.chosen.lists.owners_until(self.lineage.known.began_after);
-        let mut processes = [&stored.durability.predecessors[..], &[self.me.life]].concat();
-        processes.retain(|process| before_files().all(|owner| owner.process.life != *process));
-        processes
-    }
-
     pub(crate) fn count_owners(&self) -> usize {
         self.chosen.present.owners.len()
     }

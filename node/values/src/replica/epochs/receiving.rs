@@ -81,7 +81,16 @@ impl<W> Epochs<W> {
         self.assert_invariants(stored);
         let Inbound { next, last_step: step, .. } = self.links[place].inbound;
         let is_full = !stored.entries.fits(Room { entries: 1, bytes: 0 }, 2);
-        Some(Receipt { time: stored.time(now), next, confirms: stored.durability.may_confirm(step), is_full, step })
+        let confirms = stored.durability.may_confirm(step);
+        let saved_before = self.links[place].inbound.follow_disk(&stored.durability);
+        Some(Receipt { time: stored.time(now), next, confirms, is_full, step, saved_before })
+    }
+
+    /// A receipt for only the saved segments, in place of one that has waited for the disk in vain. Under steady writes,
+    /// a slow disk never has the latest ones. `None` unless a later receipt will tell the sender what has arrived.
+    pub(crate) fn partial_receipt(&self, from: Instance, receipt: Receipt) -> Option<Receipt> {
+        let link = self.links.places().map(|place| &self.links[place]).find(|link| link.process == from)?;
+        (link.inbound.next > receipt.next).then_some(Receipt { next: receipt.saved_before, confirms: true, ..receipt })
     }
 
     fn apply_frame(&mut self, stored: &mut Stored<W>, mut frame: Frame, mut bytes: &[u8]) -> Result<(), Malformed> {

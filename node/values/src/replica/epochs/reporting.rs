@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use swimring_membership::{Instant, NodeId};
-use swimring_proto::epochs::List;
+use swimring_proto::epochs::{List, Owner};
 use swimring_proto::leases::BOUND_FOR;
 
 use super::Epochs;
@@ -64,12 +64,22 @@ impl<W> Epochs<W> {
         self.chosen.ring.owner(self.positions.scheme.division.start_of(arc)).ok()
     }
 
+    /// The owners from before this store's files began.
+    fn owners_before_files(&self) -> impl Iterator<Item = &Owner> {
+        self.chosen.lists.owners_until(self.lineage.known.began_after)
+    }
+
+    /// The ids of the processes whose confirmed writes this store has.
+    pub(crate) fn vouches_for(&self, stored: &Stored<W>) -> Vec<u64> {
+        let mut processes = [&stored.durability.predecessors[..], &[self.me.life]].concat();
+        processes.retain(|process| self.owners_before_files().all(|owner| owner.process.life != *process));
+        processes
+    }
+
     fn own_report(&mut self, now: Instant, stored: &Stored<W>) -> Report {
-        let before_files = || self.chosen.lists.owners_until(self.lineage.known.began_after);
         let saves = stored.durability.policy != SavePolicy::Never;
-        let has_files = saves && before_files().all(|owner| owner.directory != self.chosen.directory);
-        let mut vouches_for = [&stored.durability.predecessors[..], &[self.me.life]].concat();
-        vouches_for.retain(|process| before_files().all(|owner| owner.process.life != *process));
+        let has_files = saves && self.owners_before_files().all(|owner| owner.directory != self.chosen.directory);
+        let vouches_for = self.vouches_for(stored);
         // The earlier process may have confirmed to any owner.
         let inherited =
             self.active_since.filter(|_| !stored.durability.predecessors.is_empty()).map(|since| since + BOUND_FOR);

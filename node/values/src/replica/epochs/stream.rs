@@ -6,7 +6,7 @@ use swimring_forwarder::wire::LANE_BODY_BYTES_MAX;
 
 use super::frame::{OpenFrame, Target};
 use super::message::{Message, Receipt, Segment};
-use crate::replica::stored::durability::Step;
+use crate::replica::stored::durability::{Durability, Step};
 
 /// With its header, a segment fits into a lane.
 const SEGMENT_BYTES_MAX: usize = LANE_BODY_BYTES_MAX - 128;
@@ -120,9 +120,25 @@ pub(super) struct Inbound {
     partial: Vec<u8>,
     /// The last change that the stream has made at this store.
     pub(super) last_step: Step,
+    /// For the segments that wait for the disk: `next` and `last_step` after them.
+    unsaved: VecDeque<(u64, Step)>,
+    saved_before: u64,
 }
 
 impl Inbound {
+    /// Returns the first segment whose changes may not be confirmed yet.
+    pub(super) fn follow_disk(&mut self, durability: &Durability) -> u64 {
+        match self.unsaved.back_mut() {
+            Some((next, step)) if *step == self.last_step => *next = self.next,
+            _ => self.unsaved.push_back((self.next, self.last_step)),
+        }
+        while let Some((next, _)) = self.unsaved.front().filter(|(_, step)| durability.may_confirm(*step)) {
+            self.saved_before = *next;
+            self.unsaved.pop_front();
+        }
+        self.saved_before
+    }
+
     pub(super) fn handle_segment(&mut self, segment: &Segment<'_>) {
         if (self.next..self.next + WINDOW).contains(&segment.number) {
             self.waiting
@@ -200,6 +216,7 @@ mod tests {
                     confirms: rng.chance(700_000),
                     is_full: false,
                     step: 0,
+                    saved_before: 0,
                 });
                 let arrived = ends.binary_search(&received.len()).expect("no message is torn");
                 assert!(received.len() == sent.len() || !outbound.has_confirmed(arrived as u64 + 1));

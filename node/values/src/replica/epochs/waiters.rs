@@ -205,7 +205,7 @@ impl<W> Epochs<W> {
 
     pub(crate) fn on_saved(&mut self, now: Instant, stored: &mut Stored<W>) {
         self.wake(now, stored, Obstacle::Disk);
-        self.plan_notices(now, stored);
+        self.send_notices(now, stored);
     }
 
     fn wait_or_answer(&mut self, now: Instant, stored: &mut Stored<W>, need: Need, party: Party<W>) {

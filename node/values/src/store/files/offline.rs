@@ -31,7 +31,7 @@ pub struct SavedValues {
 /// What was left out of a directory.
 #[derive(Debug)]
 #[non_exhaustive]
-pub struct Omissions {
+pub struct LeftOut {
     /// The bytes that are damaged, or in files that are missing.
     pub damaged_bytes: u64,
     /// The names of the files that later ones have replaced.
@@ -55,8 +55,11 @@ impl SavedValues {
     ///
     /// # Errors
     /// If they cannot be read, or are of a later release or of another cluster than the earlier ones.
-    pub fn read(&mut self, directory: Box<dyn SaveDirectory>) -> io::Result<Omissions> {
+    pub fn read(&mut self, directory: Box<dyn SaveDirectory>) -> io::Result<LeftOut> {
         let (files, all) = Files::read(directory, Arc::clone(&self.system), String::new())?;
+        if all.is_empty() {
+            return Err(io::Error::other("the files are empty, or none of their blocks is whole"));
+        }
         for series in all {
             // Another cluster hashes keys differently, so the versions of a key would not meet.
             if let Some(checkpoint) = &series.reader.checkpoint
@@ -67,7 +70,7 @@ impl SavedValues {
             self.merge(series);
         }
         let replaced_files = files.obsolete.iter().map(ToString::to_string).collect();
-        Ok(Omissions { damaged_bytes: files.damaged_bytes, replaced_files })
+        Ok(LeftOut { damaged_bytes: files.damaged_bytes, replaced_files })
     }
 
     fn merge(&mut self, mut series: Series) {
