@@ -50,7 +50,7 @@ fn founded_with(volume: Volume, nodes: &[usize]) -> Story {
 }
 
 fn mounted(story: Story) -> Story {
-    story.crash(ALL).change(ALL, |node| node.volume = Volume::Mounted).start(ALL).settle().at(30)
+    story.crash(ALL).change(ALL, |node| node.volume = Volume::Mounted).start(ALL).settle().at(20)
 }
 
 #[test]
