@@ -178,7 +178,7 @@ fn the_plans_of_the_limits_need_their_rules_and_violate_nothing() {
     }
 }
 
-/// A change that mends one of these faults moves its plan to `plans/mended`, which `.ci/run` runs.
+/// A change that mends one of these faults moves its plan to `plans/mended`, which `.ci/long plans` runs.
 #[test]
 fn the_known_faults_are_found() {
     for (name, text) in plans_in("known-faults") {
