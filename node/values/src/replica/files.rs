@@ -53,14 +53,14 @@ impl<W> Replica<W> {
     pub(crate) fn overrule_foreign(&mut self, reader: &mut Reader) -> bool {
         let Mode::Epochs(epochs, _) = &mut self.mode else { return false };
         let lists = epochs.lists();
-        let is_foreign = reader.positions.as_ref().is_some_and(|positions| {
-            if positions.scheme.era == lists.era() {
-                lists.precedes_reset_to(positions.last_stamp())
-            } else {
-                // Until then, the owners merge the values from before the era.
-                lists.settled() > 0
-            }
-        });
+        let Some(positions) = &reader.positions else { return false };
+        let is_of_era = positions.scheme.era == lists.era();
+        let is_of_refused_reset = is_of_era && lists.precedes_reset_to(positions.last_stamp());
+        // Until an epoch is settled, the owners merge the values from before the era.
+        let is_foreign = is_of_refused_reset || !is_of_era && lists.settled() > 0;
+        if is_of_refused_reset {
+            epochs.note_undone_reset();
+        }
         if is_foreign {
             reader.positions = None;
             reader.seal = None;

@@ -66,13 +66,14 @@ fn the_fields_of_0_1_4_follow_those_of_0_1_3() {
     assert_eq!(encode(&appended), [0, 0, 0, 0, 0, 0, 0, 1, 0, 10, 0, 0, 1, 7, 1, 9]);
 }
 
-pub(super) const LINEAGE: &[u8] = &[2, 1, 3, 4, 1, 5, 6, 1, 7, 1, b'a', 1, 8, 1, 9, 10, 1, 11, 12, 13];
+pub(super) const LINEAGE: &[u8] = &[2, 0, 1, 3, 4, 1, 5, 6, 1, 7, 1, b'a', 1, 8, 1, 9, 10, 1, 11, 12, 13];
 
 pub(super) fn lineage() -> Lineage {
     let trusted = Some(FilesEnd { process: 9, step: 10 });
     let omission = Omission { epoch: 7, holder: "a".into(), stand_in: Some(8), trusted };
     Lineage {
         began_after: 2,
+        has_undone_reset: false,
         files_end: [(3, 4)].into(),
         synced: [(5, 6)].into(),
         omissions: [omission].into(),

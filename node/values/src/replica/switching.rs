@@ -40,9 +40,10 @@ impl<W> Replica<W> {
         self.stored.follow(Arc::clone(&view));
         let chosen = view.majority.as_ref().and_then(|majority| majority.chosen.clone());
         let chosen = chosen.filter(|chosen| !self.switch.ended_eras.contains(&chosen.lists.era()));
+        let era_before = self.scheme().map(|scheme| scheme.era);
         let awaited = self.end_other_era(chosen.as_ref().map(|chosen| &chosen.lists));
         if let Some(chosen) = &chosen {
-            self.begin_era(now, &view, chosen, awaited.is_some());
+            self.begin_era(now, &view, chosen, era_before);
         }
         match &mut self.mode {
             Mode::Epochs(epochs, retired) => {
@@ -87,7 +88,7 @@ impl<W> Replica<W> {
     }
 
     /// Does nothing if epochs are on.
-    fn begin_era(&mut self, now: Instant, view: &Arc<ClusterView>, chosen: &Arc<Chosen>, had_other_era: bool) {
+    fn begin_era(&mut self, now: Instant, view: &Arc<ClusterView>, chosen: &Arc<Chosen>, era_before: Option<u64>) {
         let Mode::Moving(moving) = &mut self.mode else { return };
         let stored = &mut self.stored;
         stored.entries.log_removal_of_moved(now, Duration::ZERO);
@@ -105,8 +106,11 @@ impl<W> Replica<W> {
                 self.saving.abandon_log(stored);
             }
         }
+        if era_before == Some(chosen.lists.era()) {
+            epochs.note_undone_reset();
+        }
         // This node was in a second cluster, whose values give way.
-        if had_other_era && !stored.entries.is_empty() {
+        if era_before.is_some() && !stored.entries.is_empty() {
             epochs.set_files_aside(stored);
             if let Some(own) = &view.own {
                 epochs.note_loss(now, own.name.to_string());

@@ -153,9 +153,12 @@ impl<W> Epochs<W> {
         let witness = |place: &usize| {
             let (report, received) = &claims.reports[place];
             let link = &self.links[*place];
-            let files_end =
-                if link.process == self.me { &self.lineage.known.files_end } else { &link.lineage.their_files_end };
-            Witness { process: link.process, report, files_end, received: *received }
+            let (files_end, has_undone_reset) = if link.process == self.me {
+                (&self.lineage.known.files_end, self.lineage.known.has_undone_reset)
+            } else {
+                (&link.lineage.their_files_end, link.lineage.has_undone_reset)
+            };
+            Witness { process: link.process, report, files_end, has_undone_reset, received: *received }
         };
         let witnesses: Vec<Witness<'_>> = claims.witnesses.iter().map(witness).collect();
         let listed = || self.chosen.lists.past_and_present_owners().map(|owner| owner.process);

@@ -21,6 +21,7 @@ pub(super) struct Witness<'a> {
     pub(super) report: &'a Report,
     /// See [`Lineage::files_end`].
     pub(super) files_end: &'a BTreeMap<u64, Step>,
+    pub(super) has_undone_reset: bool,
     pub(super) received: Instant,
 }
 
@@ -86,6 +87,8 @@ enum Fate {
     Returned {
         has_files: bool,
     },
+    /// It is back from a refused reset, with its entries and without their positions.
+    Unstamped,
     Unheard,
     Absent,
 }
@@ -123,7 +126,11 @@ impl Inquiry<'_> {
             Fate::Vouched { bound_to, by_files: witness.inherited_from(process) }
         } else if let Some(witness) = self.witnesses.iter().find(|witness| witness.report.directory == owner.directory)
         {
-            Fate::Returned { has_files: witness.report.has_files }
+            if witness.has_undone_reset {
+                Fate::Unstamped
+            } else {
+                Fate::Returned { has_files: witness.report.has_files }
+            }
         } else if self.unheard.contains(&owner.process.node) {
             Fate::Unheard
         } else {
@@ -193,12 +200,13 @@ impl Doubted {
         match fate {
             Fate::Vouched { .. } => false,
             Fate::Returned { has_files } => !has_files || are_old,
-            Fate::Unheard | Fate::Absent => true,
+            Fate::Unstamped | Fate::Unheard | Fate::Absent => true,
         }
     }
 
     fn is_awaited(&self, fate: &Fate, stamp: Epoch) -> bool {
-        !self.is_given_up && (*fate == Fate::Absent || self.awaits_files && self.lacks_files(fate, stamp))
+        let may_bring_files = self.awaits_files && *fate != Fate::Unstamped && self.lacks_files(fate, stamp);
+        !self.is_given_up && (*fate == Fate::Absent || may_bring_files)
     }
 
     /// Those of an arc that gets the stamp of `epoch`.
@@ -328,7 +336,13 @@ mod tests {
             |report: &Report| Instance { node: id(report.directory), life: *report.vouches_for.last().unwrap() };
         let witnesses = reports
             .iter()
-            .map(|report| Witness { process: process(report), report, files_end, received: now })
+            .map(|report| Witness {
+                process: process(report),
+                report,
+                files_end,
+                has_undone_reset: false,
+                received: now,
+            })
             .collect();
         let mut inquiry = Inquiry {
             now,

@@ -23,7 +23,10 @@ fn a_segment_and_its_receipt_keep_their_bytes() {
     assert_eq!(segment.encode(), bytes);
     assert_eq!(Segment::decode(&bytes), Some(segment));
 
-    assert_golden(Receipt { time: 2, next: 3, confirms: true, is_full: false, step: 0, saved_before: 0 }, &[2, 3, 1, 0]);
+    assert_golden(
+        Receipt { time: 2, next: 3, confirms: true, is_full: false, step: 0, saved_before: 0 },
+        &[2, 3, 1, 0],
+    );
 }
 
 #[test]

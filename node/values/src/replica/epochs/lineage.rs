@@ -41,6 +41,8 @@ pub(super) struct Exchange {
     pub(super) was_heard: bool,
     /// See [`Lineage::files_end`].
     pub(super) their_files_end: BTreeMap<u64, Step>,
+    /// See [`Lineage::has_undone_reset`].
+    pub(super) has_undone_reset: bool,
 }
 
 impl<W> Epochs<W> {
@@ -65,6 +67,10 @@ impl<W> Epochs<W> {
     pub(crate) fn set_files_aside(&mut self, stored: &mut Stored<W>) {
         stored.durability.is_overruled = true;
         self.lineage.set_aside_in = self.epoch();
+    }
+
+    pub(crate) fn note_undone_reset(&mut self) {
+        self.lineage.known.has_undone_reset = true;
     }
 
     /// For a store that has voided its positions in this era. The other stores may still have their streams of the present epoch.
@@ -173,6 +179,7 @@ impl<W> Epochs<W> {
     /// Once an epoch is settled, no claim depends on the processes that its list does not name.
     pub(super) fn forget_earlier_processes(&mut self) {
         let listed: BTreeSet<u64> = self.chosen.lists.owners().map(|owner| owner.process.life).collect();
+        self.lineage.known.has_undone_reset = false;
         self.lineage.known.silences.clear();
         self.lineage.known.synced.retain(|process, _| listed.contains(process));
         self.lineage.known.files_end.retain(|process, _| listed.contains(process));
@@ -188,6 +195,10 @@ impl<W> Epochs<W> {
             return Some(known.clone());
         };
         news.files_end.extend(has_advanced.then_some((self.me.life, step)));
-        (news != Lineage::default()).then_some(Lineage { began_after: known.began_after, ..news })
+        (news != Lineage::default()).then_some(Lineage {
+            began_after: known.began_after,
+            has_undone_reset: known.has_undone_reset,
+            ..news
+        })
     }
 }

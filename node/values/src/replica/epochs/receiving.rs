@@ -166,6 +166,7 @@ impl<W> Epochs<W> {
             Message::MayHaveLost(members) => _ = self.losses.add(now, self.epoch(), &members),
             Message::Lineage(lineage) => {
                 self.hear_lineage(stored, &lineage);
+                self.links[from].lineage.has_undone_reset |= lineage.has_undone_reset;
                 self.links[from].lineage.their_files_end.extend(lineage.files_end);
             }
             Message::GiveUp => self.note_given_up(now, stored),

@@ -46,7 +46,7 @@ fn positions_and_seals_keep_their_bytes() {
 
 #[test]
 fn a_note_of_the_lineage_keeps_its_bytes() {
-    assert_golden_note(Note::Lineage(lineage()), &[&[2, 0, 22, 0x80, 4][..], LINEAGE].concat());
+    assert_golden_note(Note::Lineage(lineage()), &[&[2, 0, 23, 0x80, 4][..], LINEAGE].concat());
 }
 
 #[test]

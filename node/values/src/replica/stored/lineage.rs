@@ -16,6 +16,8 @@ const SILENCES_MAX: usize = 1_024;
 pub(crate) struct Lineage {
     /// The files were empty in this epoch, so they lack what the node has held until then. 0: they are older than the era.
     pub(crate) began_after: Epoch,
+    /// Whether they only lost their positions then, with a reset that the voters have refused. No better files exist.
+    pub(crate) has_undone_reset: bool,
     /// The last change in the files, for each process that has synced them.
     pub(crate) files_end: BTreeMap<u64, Step>,
     /// The last change that each process is known to have synced.
@@ -61,6 +63,7 @@ impl Lineage {
     pub(crate) fn append(&mut self, later: Self) {
         self.hear(&later);
         self.began_after = later.began_after;
+        self.has_undone_reset = later.has_undone_reset;
         self.files_end.extend(later.files_end);
     }
 

@@ -57,8 +57,8 @@ impl SavedValues {
     /// If they cannot be read, or are of a later release or of another cluster than the earlier ones.
     pub fn read(&mut self, directory: Box<dyn SaveDirectory>) -> io::Result<LeftOut> {
         let (files, all) = Files::read(directory, Arc::clone(&self.system), String::new())?;
-        if all.is_empty() {
-            return Err(io::Error::other("the files are empty, or none of their blocks is whole"));
+        if all.is_empty() && files.damaged_bytes == 0 {
+            return Err(io::Error::other("the files are empty"));
         }
         for series in all {
             // Another cluster hashes keys differently, so the versions of a key would not meet.
