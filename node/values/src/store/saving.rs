@@ -266,7 +266,7 @@ impl Writer {
         done
     }
 
-    /// Has all values written anew if files were removed under the node. Reports those that are set aside.
+    /// Starts a rewrite if files were removed under the node. Reports those that are set aside.
     async fn verify_files(&mut self, is_last: bool) {
         if !is_last && self.clock.now() < self.verify_at {
             return;
