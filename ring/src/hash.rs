@@ -22,6 +22,7 @@ impl fmt::Debug for KeyHash {
 
 impl KeyHash {
     /// The arc on which the key lies, if the circle has 2^`arcs_log2` arcs.
+    #[inline]
     pub const fn arc(self, arcs_log2: u32) -> Arc {
         Arc((self.0 >> (64 - arcs_log2)) as u32)
     }

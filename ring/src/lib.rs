@@ -22,5 +22,6 @@ mod shards;
 
 pub use hash::{Arc, Hashing, KEY_BYTES_MAX, KeyHash, KeyHasher};
 pub use ranking::Ranking;
+pub use ring::bulk::OwnerIndices;
 pub use ring::{ARCS_LOG2_MAX, ARCS_LOG2_MIN, ArcMove, EmptyRing, Explained, Placement, Ring, RingMember, ZonedOwner};
 pub use shards::shard_owners;

@@ -55,10 +55,10 @@ pub(crate) type Time = u64;
 
 /// The time of a dart, and below it the index of its racer. So the lowest one wins.
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord)]
-struct Bid(u64);
+pub(crate) struct Bid(u64);
 
 impl Bid {
-    const NONE: Self = Self(u64::MAX);
+    pub(crate) const NONE: Self = Self(u64::MAX);
 
     fn new(time: Time, racer: u16) -> Self {
         Self(time << u16::BITS | u64::from(racer))
@@ -68,8 +68,18 @@ impl Bid {
         self.0 >> u16::BITS
     }
 
-    fn racer(self) -> u16 {
+    pub(crate) fn racer(self) -> u16 {
         self.0 as u16
+    }
+
+    /// Both bids, the winning one first.
+    pub(crate) fn sorted_with(self, other: Self) -> (Self, Self) {
+        (Self(self.0.min(other.0)), Self(self.0.max(other.0)))
+    }
+
+    /// A deferred bid loses against all that are not deferred. No time reaches the highest bit.
+    pub(crate) fn deferred_if(self, is_deferred: bool) -> Self {
+        Self(self.0 | u64::from(is_deferred) << 63)
     }
 }
 
@@ -117,6 +127,20 @@ impl Racer {
         self.time(darts, self.dart_at(darts, arc as u16 & self.mask))
     }
 
+    /// When its darts arrive at these slots. The darts that hit them are computed first, which compilers vectorise.
+    fn arrivals<'a>(
+        &'a self,
+        chunk: usize,
+        slots: impl Iterator<Item = u16>,
+        hits: &'a mut Vec<u16>,
+    ) -> impl Iterator<Item = Time> {
+        let darts = self.chunks[chunk];
+        hits.clear();
+        hits.extend(slots.map(move |slot| self.dart_at(&darts, slot)));
+        hits.iter().map(move |dart| self.time(&darts, *dart))
+    }
+
+    #[inline]
     fn time(&self, darts: &Darts, dart: u16) -> Time {
         let dart = usize::from(dart);
         self.time_between(darts, self.logs[dart], self.logs[dart + 1])
@@ -198,6 +222,21 @@ pub(crate) fn horizon(racers: &[Arc<Racer>]) -> Time {
     let weight: u64 = racers.iter().map(|racer| racer.weight).sum();
     // The share of arcs without a hit halves in each 1/weight.
     racers.len().checked_ilog2().map_or(0, |log| (u64::from(log + 2) << LOG_BITS) / weight)
+}
+
+/// The bids of the first racer for these arcs, then those of the second one, and so on.
+pub(crate) fn bids(racers: &[Arc<Racer>], arcs: &[u32]) -> Vec<Bid> {
+    let runs: Vec<&[u32]> = arcs.chunk_by(|one, next| one >> CHUNK_LOG2 == next >> CHUNK_LOG2).collect();
+    let mut bids = Vec::with_capacity(racers.len() * arcs.len());
+    let mut hits = Vec::new();
+    for (racer, index) in racers.iter().zip(0..VACANT) {
+        for run in &runs {
+            let chunk = (run[0] >> CHUNK_LOG2) as usize;
+            let slots = run.iter().map(|arc| *arc as u16 & racer.mask);
+            bids.extend(racer.arrivals(chunk, slots, &mut hits).map(|time| Bid::new(time, index)));
+        }
+    }
+    bids
 }
 
 /// The outcome of a race.

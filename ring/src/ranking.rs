@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 use swimring_membership::NodeId;
 
 use crate::hash::KeyHash;
+use crate::ring::bulk::OwnerIndices;
 use crate::ring::{Owners, Placement, Ring, RingMember, ZonedOwner};
 
 /// A ring without its table. It is small and quick to make, and each lookup looks at every member.
@@ -61,6 +62,11 @@ impl Ranking {
     /// The same as [`Ring::owners`].
     pub fn owners(&self, key: KeyHash, count: usize) -> Vec<ZonedOwner<'_>> {
         self.owners.first(key.arc(self.placement.arcs_log2), count)
+    }
+
+    /// The same as [`Ring::owner_indices`].
+    pub fn owner_indices(&self, keys: &[KeyHash], count: usize) -> OwnerIndices {
+        self.owners.first_of_each(self.placement, keys, count)
     }
 }
 

@@ -9,6 +9,8 @@ use swimring_membership::NodeId;
 use crate::hash::{Arc, KeyHash};
 use crate::race::{self, Outcome, Racer, Time, VACANT};
 
+pub(crate) mod bulk;
+
 /// log2 of the fewest arcs.
 pub const ARCS_LOG2_MIN: u32 = 8;
 /// log2 of the most arcs.
@@ -290,6 +292,7 @@ impl Ring {
     }
 
     /// The arc on which a key lies.
+    #[inline]
     pub fn arc(&self, key: KeyHash) -> Arc {
         key.arc(self.placement.arcs_log2)
     }

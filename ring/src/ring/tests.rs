@@ -196,3 +196,27 @@ fn a_digest_is_known_without_building_the_ring() {
     assert_eq!(Ring::digest_of(SMALL, &(0..9).map(member).collect::<Vec<_>>()), ring((0..9).rev()).digest());
     assert_ne!(ring(0..9).digest(), ring(0..8).digest());
 }
+
+#[test]
+fn many_keys_at_once_have_the_same_owners_as_each_key_alone() {
+    for seed in 0..60 {
+        let mut rng = Rng::new(seed);
+        let zones = 1 + rng.below(4);
+        let draw = |number| RingMember {
+            weight: [0, 1, 1, 3, u16::MAX][rng.index(5)],
+            zone: rng.below(zones).checked_sub(1).map(|zone| format!("{zone}")),
+            ..member(number)
+        };
+        let members: Vec<RingMember> = (0..seed % 13).map(draw).collect();
+        let ring = Ring::build(Placement { arcs_log2: [8, 15][rng.index(2)] }, members);
+        let keys: Vec<KeyHash> = (0..rng.below(100)).map(|_| KeyHash(rng.next_u64())).collect();
+        let count = rng.index(6);
+        let indices = ring.owner_indices(&keys, count);
+        let id_at = |index: u16| ring.members()[usize::from(index)].id;
+        for (position, key) in keys.into_iter().enumerate() {
+            let alone = ring.owners(key, count).into_iter().map(|owner| owner.id);
+            assert!(indices.of(position).iter().copied().map(id_at).eq(alone), "seed {seed}");
+            assert_eq!(ring.owner_index(key).map(id_at), ring.owner(key).ok());
+        }
+    }
+}
