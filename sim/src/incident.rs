@@ -18,6 +18,7 @@ mod client;
 pub(crate) mod findings;
 pub(crate) mod profiles;
 pub(crate) mod settings;
+mod stored;
 mod workload;
 
 /// A run that has ended. `run --trace` writes it.

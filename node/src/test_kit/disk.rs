@@ -10,6 +10,7 @@ use swimring_membership::Rng;
 use swimring_runtime::lock::Lock;
 use swimring_runtime::transport::system::{SaveDirectory, StateDirectory};
 
+use super::bandwidth::transfer_time;
 use super::incident::history::Volume;
 
 type Files = BTreeMap<PathBuf, Vec<u8>>;
@@ -36,6 +37,9 @@ struct Content {
     unmounted: Files,
     snapshot: Option<Files>,
     sync_time: Duration,
+    bytes_per_s: Option<u64>,
+    /// Of saved values, also on the disks that this one has replaced.
+    written_bytes: u64,
     /// The directories that a process has open.
     open: Vec<PathBuf>,
     fault: Option<DiskFault>,
@@ -70,6 +74,25 @@ impl Disk {
     /// Another disk with the same files.
     pub fn copy(&self) -> Self {
         Self(Arc::new(Lock::new(Content { files: self.0.lock().files.clone(), ..Content::default() })))
+    }
+
+    /// An empty, healthy disk with the same bandwidth.
+    pub(super) fn replacement(&self) -> Self {
+        let Content { bytes_per_s, written_bytes, .. } = *self.0.lock();
+        Self(Arc::new(Lock::new(Content { bytes_per_s, written_bytes, ..Content::default() })))
+    }
+
+    pub(super) fn set_bandwidth(&self, bytes_per_s: Option<u64>) {
+        self.0.lock().bytes_per_s = bytes_per_s;
+    }
+
+    pub(super) fn write_time(&self, bytes: usize) -> Duration {
+        let content = self.0.lock();
+        content.sync_time + content.bytes_per_s.map_or(Duration::ZERO, |rate| transfer_time(bytes, rate))
+    }
+
+    pub(super) fn written_bytes(&self) -> u64 {
+        self.0.lock().written_bytes
     }
 
     pub(super) fn set_fault(&self, fault: Option<DiskFault>) {
@@ -235,6 +258,7 @@ impl SaveDirectory for OpenDirectory {
             return Err(io::Error::other("the file is not as long as what was written to it"));
         }
         file.extend_from_slice(&bytes[..stored]);
+        content.written_bytes += stored as u64;
         if is_synced { Ok(()) } else { Err(io::ErrorKind::StorageFull.into()) }
     }
 

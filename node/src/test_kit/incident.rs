@@ -9,5 +9,6 @@ pub mod page;
 pub mod player;
 pub mod script;
 pub mod shrink;
+pub mod traffic;
 
 pub use super::seeds::{Ending, run_quietly};

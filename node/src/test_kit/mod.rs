@@ -25,6 +25,7 @@
 //! });
 //! ```
 
+mod bandwidth;
 mod disk;
 #[doc(hidden)]
 pub mod driven;

@@ -1,4 +1,4 @@
-//! The network between the simulated nodes: datagrams in memory, with delays, losses and cuts.
+//! The network between the simulated nodes: datagrams in memory, with delays, losses, cuts and bandwidth.
 //!
 //! Datagrams arrive at the beginning of a step, so that the order in which nodes take a step does not matter.
 
@@ -16,6 +16,7 @@ use quinn::{AsyncUdpSocket, UdpPoller};
 use swimring_membership::Rng;
 use swimring_runtime::lock::Lock;
 
+use super::bandwidth::LimitedLink;
 use super::host::Clock;
 use super::incident::script::Port;
 use super::links::{LinkRules, Path};
@@ -50,6 +51,9 @@ struct State {
     sockets: BTreeMap<SocketAddr, Arc<Inbox>>,
     links: LinkRules,
     routers: BTreeMap<IpAddr, Router>,
+    limited_links: BTreeMap<IpAddr, LimitedLink>,
+    /// By sender, with headers and lost packets.
+    sent_bytes: BTreeMap<IpAddr, u64>,
     /// By the time of their arrival, and then in the order in which they were sent.
     in_flight: BTreeMap<(Duration, u64), InFlight>,
     sent: u64,
@@ -63,6 +67,28 @@ struct State {
 struct InFlight {
     to: Arc<Inbox>,
     datagram: Datagram,
+    /// Whether it is in the queue of its receiver's link already.
+    is_queued: bool,
+}
+
+impl State {
+    fn schedule(&mut self, arrival: Duration, packet: InFlight) {
+        self.sent += 1;
+        self.in_flight.insert((arrival, self.sent), packet);
+    }
+
+    /// The next packet that has reached its socket by `now`.
+    fn poll_arrived(&mut self, now: Duration) -> Option<InFlight> {
+        loop {
+            let first = self.in_flight.first_entry().filter(|first| first.key().0 <= now)?;
+            let ((at, _), packet) = first.remove_entry();
+            let link = self.limited_links.get_mut(&packet.datagram.to.ip());
+            let Some(link) = link.filter(|_| !packet.is_queued) else { return Some(packet) };
+            if let Some(arrival) = link.receive(at, packet.datagram.bytes.len() + HEADER_BYTES) {
+                self.schedule(arrival, InFlight { is_queued: true, ..packet });
+            }
+        }
+    }
 }
 
 /// A UDP datagram.
@@ -97,6 +123,8 @@ impl Network {
             sockets: BTreeMap::new(),
             links: LinkRules::new(),
             routers: BTreeMap::new(),
+            limited_links: BTreeMap::new(),
+            sent_bytes: BTreeMap::new(),
             in_flight: BTreeMap::new(),
             sent: 0,
             random,
@@ -137,6 +165,18 @@ impl Network {
         self.0.lock().routers.insert(address_of(number), Router::new(lifetime));
     }
 
+    pub(super) fn set_bandwidth(&self, number: usize, bytes_per_s: Option<u64>) {
+        let links = &mut self.0.lock().limited_links;
+        match bytes_per_s {
+            Some(bytes_per_s) => links.insert(address_of(number), LimitedLink::new(bytes_per_s)),
+            None => links.remove(&address_of(number)),
+        };
+    }
+
+    pub(super) fn sent_bytes(&self, number: usize) -> u64 {
+        self.0.lock().sent_bytes.get(&address_of(number)).copied().unwrap_or(0)
+    }
+
     /// Whether datagrams get from one node to another.
     pub(super) fn connects(&self, from: usize, to: usize) -> bool {
         !self.0.lock().links.quality(Path { from, to, port: Port::Gossip }).drops_all()
@@ -153,8 +193,7 @@ impl Network {
         let mut readers = BTreeSet::new();
         let mut woken: Vec<Waker> = Vec::new();
         let mut state = self.0.lock();
-        while let Some(first) = state.in_flight.first_entry().filter(|first| first.key().0 <= now) {
-            let InFlight { to, datagram } = first.remove();
+        while let Some(InFlight { to, datagram, .. }) = state.poll_arrived(now) {
             let mut arrived = to.0.lock();
             arrived.datagrams.push_back(datagram);
             if readers.insert(Arc::as_ptr(&to) as usize) {
@@ -205,6 +244,8 @@ impl Network {
             return outbox.push(Datagram { from, to, bytes: bytes.to_vec() });
         }
         state.trace.note(Packet { at: now, from, to, length: bytes.len() });
+        let length = bytes.len() + HEADER_BYTES;
+        *state.sent_bytes.entry(from.ip()).or_default() += length as u64;
         let mut ends = Ends { from, to };
         if let Some(router) = state.routers.get_mut(&from.ip()) {
             ends = router.outwards(now, ends, &mut state.next_port);
@@ -216,20 +257,24 @@ impl Network {
         // Always drawn, so that a cut does not change what happens on other routes.
         let delay = state.random.span(latency.start, latency.end);
         let is_lost = state.random.chance(quality.loss.unwrap_or(0));
-        let is_too_long = quality.mtu.is_some_and(|mtu| bytes.len() + HEADER_BYTES > mtu);
+        let is_too_long = quality.mtu.is_some_and(|mtu| length > mtu);
         let is_bound = state.sockets.get(&socket.address).is_some_and(|inbox| Arc::ptr_eq(inbox, &socket.inbox));
+        let arrival = match state.limited_links.get_mut(&from.ip()) {
+            Some(link) => link.send(now, to.ip(), length, delay),
+            None => Some(now + delay),
+        };
+        let Some(arrival) = arrival else { return };
         if is_lost || !is_bound || is_too_long {
             return;
         }
         if let Some(router) = state.routers.get_mut(&ends.to.ip()) {
             ends = router.inwards(now, ends);
         }
-        let Some(target) = state.sockets.get(&ends.to) else { return };
+        let Some(target) = state.sockets.get(&ends.to).cloned() else { return };
         let is_doubled = quality.duplicates.is_some_and(|share| state.random.chance(share));
-        for arrival in 1..=1 + u32::from(is_doubled) {
-            state.sent += 1;
+        for copy in 0..=u32::from(is_doubled) {
             let datagram = Datagram { from: ends.from, to: ends.to, bytes: bytes.to_vec() };
-            state.in_flight.insert((now + delay * arrival, state.sent), InFlight { to: Arc::clone(target), datagram });
+            state.schedule(arrival + delay * copy, InFlight { to: Arc::clone(&target), datagram, is_queued: false });
         }
     }
 }

@@ -24,6 +24,7 @@ use crate::{Builder, StartError, Swimring};
 
 mod plans;
 mod random_faults;
+mod traffic;
 
 /// How long [`Sim::settled`] and [`Sim::eventually`] wait, in virtual time.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(600);
@@ -287,7 +288,7 @@ impl Sim {
     pub async fn restart_without_state(&self, number: usize) -> Swimring {
         self.note(format!("restart n{number} without its state"));
         self.end(number).await;
-        self.0.lock().slots[number].disk = Disk::default();
+        self.replace_disk(number);
         self.begin(number).finish().await
     }
 
@@ -302,6 +303,11 @@ impl Sim {
     pub fn slow_disk(&self, number: usize, sync_time: Duration) {
         self.note(format!("each sync at n{number} takes {sync_time:?}"));
         self.disk(number).set_sync_time(sync_time);
+    }
+
+    pub(super) fn replace_disk(&self, number: usize) {
+        let disk = &mut self.0.lock().slots[number].disk;
+        *disk = disk.replacement();
     }
 
     pub(super) fn disk(&self, number: usize) -> Disk {

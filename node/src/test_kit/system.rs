@@ -81,6 +81,10 @@ impl System for SimulatedSystem {
         self.disk.sync_time()
     }
 
+    fn simulated_write_time(&self, bytes: usize) -> Duration {
+        self.disk.write_time(bytes)
+    }
+
     fn identity(&self, _: &Path) -> Result<Identity, IdentityError> {
         Ok(identity_of(&self.cluster, &self.name))
     }

@@ -12,6 +12,7 @@ mod limits;
 mod linearizable;
 mod loss_rules;
 mod majority;
+mod planned;
 mod reporting;
 mod rollbacks;
 mod slow_disks;
@@ -24,6 +25,7 @@ pub(crate) fn check(history: &mut History, settings: Settings) -> Findings {
     let run = Circumstances::new(history, settings);
     let mut findings = Findings::default();
     let mut allowed = availability::check(&run, &mut findings);
+    planned::check(&run, &mut findings);
     let judged = values::check(&run, &misses, &mut findings);
     if settings.has_majority_rule {
         majority::check(&run, &mut findings);

@@ -12,8 +12,9 @@ use tokio::time::Instant;
 
 use super::application::{BOOK, MAP, ORDER, copies, inbox_of};
 use super::history::{Found, Outcome, mark, marks_in};
-use super::script::{Kind, Verb};
+use super::script::{Kind, Stored, Verb};
 use super::settings::{Settings, lifetime};
+use super::stored::content;
 
 pub(super) struct Request {
     pub(super) node: Swimring,
@@ -24,6 +25,15 @@ pub(super) struct Request {
     pub(super) kind: Kind,
     pub(super) verb: Verb,
     pub(super) deadline: Instant,
+    /// `None` for a key of the load.
+    pub(super) stored: Option<StoredAccess>,
+}
+
+#[derive(Copy, Clone)]
+pub(super) struct StoredAccess {
+    pub(super) value_bytes: usize,
+    /// Otherwise a read takes only the first bytes.
+    pub(super) reads_whole: bool,
 }
 
 pub(super) enum Answer {
@@ -50,12 +60,19 @@ fn writes(value: &str) -> Found {
     Found::Writes(marks_in(value.as_bytes()))
 }
 
+fn tag_of(key: &str) -> &str {
+    key.strip_prefix('{').and_then(|rest| rest.split_once('}')).map_or(key, |(tag, _)| tag)
+}
+
 fn deleted(has_existed: bool) -> Answer {
     if has_existed { Answer::Replaced } else { Answer::Found(writes("")) }
 }
 
 impl Request {
     pub(super) async fn run(&self) -> Result<Answer, Outcome> {
+        if let Some(access) = self.stored {
+            return self.on_stored(access).await;
+        }
         match self.kind {
             Kind::Register if self.verb == Verb::Update => {
                 self.compare_and_set(|value: &String| writes(value), |value| value + &mark(self.number)).await
@@ -121,6 +138,27 @@ impl Request {
         Ok(Answer::Found(sales(&stock.unwrap_or(0))))
     }
 
+    async fn on_stored(&self, access: StoredAccess) -> Result<Answer, Outcome> {
+        match self.verb {
+            Verb::Read => self.read_stored(access).await,
+            Verb::Delete => Ok(deleted(self.redis(&[&["DEL", &self.key]]).await?[0] == "1")),
+            Verb::Put | Verb::Update => {
+                let value = content(self.number, access.value_bytes);
+                self.redis(&[&["SET", &self.key, &value]]).await.map(|_| Answer::Replaced)
+            }
+        }
+    }
+
+    async fn read_stored(&self, access: StoredAccess) -> Result<Answer, Outcome> {
+        let bytes = if access.reads_whole { access.value_bytes } else { Stored::VALUE_BYTES_MIN as usize };
+        let last = if access.reads_whole { "-1".into() } else { (bytes - 1).to_string() };
+        let value = self.redis(&[&["GETRANGE", &self.key, "0", &last]]).await?.remove(0);
+        let writes = marks_in(value.as_bytes());
+        let written = writes.first().map(|write| content(*write, bytes)).unwrap_or_default();
+        assert!(value == written, "{} has bytes that no client has written", self.key);
+        Ok(Answer::Found(Found::Writes(writes)))
+    }
+
     async fn on_list(&self) -> Result<Answer, Outcome> {
         let read = ["LRANGE", &self.key, "0", "-1"];
         let replies = match self.verb {
@@ -175,7 +213,8 @@ impl Request {
         );
         let mut body = Vec::new();
         codec::encode(&(database, watched, commands), &mut body);
-        let call = CallRequest::new("swimring.redis", self.key.clone(), body).timeout(self.deadline - Instant::now());
+        let call = CallRequest::new("swimring.redis", tag_of(&self.key).to_owned(), body)
+            .timeout(self.deadline - Instant::now());
         let call = if self.verb == Verb::Read { call.idempotent() } else { call };
         let body = self.node.call(call).await.into_result().map_err(|error| outcome_of(error.into()))?;
         let replies: Option<Vec<Option<Reply>>> = codec::decode_long(&body).expect("the owner's answer is valid");

@@ -66,6 +66,7 @@ described! {
         MessageArrives: "its message takes effect once, and in order",
         RunsOnce: "no shard or task of a key runs twice at once, and no job or effect is repeated",
         ShardsRun: "in a settled cluster, each shard and each task with commands runs",
+        PlannedChange: "no operation fails in a planned change, however much data moves",
     }
 }
 

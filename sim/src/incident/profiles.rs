@@ -8,11 +8,22 @@ use super::script::words::time;
 use super::script::{Script, Who};
 
 mod disks;
+mod moves;
 mod overlap;
 mod partitions;
 
-pub(crate) const NAMES: [&str; 8] =
-    ["partitions", "majority", "disks", "work", "overlap", "overlap-default", "overlap-majority", "overlap-synced"];
+pub(crate) const NAMES: [&str; 10] = [
+    "partitions",
+    "majority",
+    "disks",
+    "work",
+    "overlap",
+    "overlap-default",
+    "overlap-majority",
+    "overlap-synced",
+    "moves-default",
+    "moves-synced",
+];
 
 /// # Panics
 /// If the profile is none of [`NAMES`].
@@ -27,6 +38,8 @@ pub(crate) fn draw(profile: &str, seed: u64) -> Script {
         "overlap" | "overlap-majority" => overlap::draw(&mut draft, Mode::Majority),
         "overlap-synced" => overlap::draw(&mut draft, Mode::Synced),
         "overlap-default" => overlap::draw(&mut draft, Mode::AllSidesServe),
+        "moves-default" => moves::draw(&mut draft, Mode::AllSidesServe),
+        "moves-synced" => moves::draw(&mut draft, Mode::Synced),
         other => panic!("there is no profile {other}"),
     }
     let text = draft.lines.join("\n");

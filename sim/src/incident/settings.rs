@@ -24,6 +24,10 @@ pub(crate) struct Settings {
     pub(super) detection: Duration,
     /// How long a node that hears nobody may wait before it goes on alone.
     pub(super) isolation: Duration,
+    /// How long all replicas of the stored data take through one link or disk.
+    rebalancing: Duration,
+    /// Whether the plan has sizes, and only planned changes.
+    pub(super) is_planned: bool,
 }
 
 impl Settings {
@@ -71,6 +75,8 @@ impl Settings {
             deadline: script.data.deadline,
             detection,
             isolation,
+            rebalancing: transfer_time(script) * (1 + u32::from(options.copies)),
+            is_planned: script.has_sizes() && script.steps.iter().all(|step| step.action.is_planned()),
         }
     }
 
@@ -81,8 +87,13 @@ impl Settings {
 
     /// How long a cluster without faults may take to settle.
     pub(super) fn recovery(self) -> Duration {
-        self.isolation + self.detection
+        self.isolation + self.detection + self.rebalancing
     }
+}
+
+fn transfer_time(script: &Script) -> Duration {
+    let sizes = script.stored.zip(script.bandwidth.lowest());
+    Duration::from_secs(sizes.map_or(0, |(stored, bytes_per_s)| stored.bytes / bytes_per_s))
 }
 
 /// [`Settings::detection`] and [`Settings::isolation`].

@@ -6,6 +6,7 @@ use super::*;
 
 mod ejection;
 mod founding;
+mod sizes;
 
 fn run(statements: &str) -> Incident {
     Incident::run(&Script::parse(&format!("plan 2\n{statements}")).unwrap(), 0)
@@ -157,6 +158,12 @@ fn a_wrong_plan_gets_its_line_and_the_way_out() {
         ("tasks 3 save=1h", "5s"),
         ("link loss=50%", "at 30s"),
         ("data rate=10000 keys=1", "keys="),
+        ("bandwidth link=1Gbit", "unit"),
+        ("bandwidth disk=0", "256KiB/s"),
+        ("stored 1GiB value=0", "32B"),
+        ("stored 1MiB tagged=2MiB", "lower"),
+        ("stored 5GiB scale=1", "scale=10"),
+        ("stored 5GiB ; bandwidth link=10MiB/s", "scale=40"),
         ("expect lost<1", "lost<="),
     ] {
         let error = Script::parse(&format!("plan 2\nnodes 3 zone=east\n{statement}")).unwrap_err();

@@ -1,5 +1,6 @@
 //! The clients of an incident. They fill all keys, keep the nodes busy, and read all keys whenever the cluster has settled.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use swimring::Map;
@@ -10,10 +11,11 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::anomalies::SETTLED_AFTER;
 use super::application::{self, Recorder, TASKS, TICK, inbox_of};
-use super::client::{Answer, Request, verbs};
+use super::client::{Answer, Request, StoredAccess, verbs};
 use super::history::{Key, Nodes, Operation, Outcome, Process, Snapshot};
 use super::script::{Kind, Load, Script, Verb, Work};
 use super::settings::Settings;
+use super::stored::StoredValues;
 
 const POLL_EVERY: Duration = Duration::from_millis(100);
 /// Between the first writes and the script, so that these are saved and shards run.
@@ -28,6 +30,17 @@ const COMMAND_EVERY: Duration = Duration::from_millis(500);
 /// Longer than a save, and the waits of a new owner.
 const TASKS_START_WITHIN: Duration = Duration::from_secs(12);
 const PROBES_AT_ONCE: usize = 100;
+/// Limits the probes that carry whole stored values.
+const PROBE_BYTES_AT_ONCE: usize = 1 << 20;
+
+/// Why an operation runs.
+#[derive(Copy, Clone, PartialEq, Eq)]
+enum Purpose {
+    Load,
+    Probe,
+    /// A probe that writes or reads all bytes of a stored value.
+    BulkProbe,
+}
 
 #[derive(Clone)]
 struct Clients {
@@ -35,6 +48,7 @@ struct Clients {
     settings: Settings,
     /// For each key of the load, what they do with it. The first verb fills it.
     verbs: Vec<&'static [Verb]>,
+    stored: StoredValues,
 }
 
 pub(super) async fn run(stage: Stage, script: &Script) {
@@ -76,6 +90,8 @@ impl Clients {
             stage.history().keys.push(Key { name, kind: Some(*kind) });
         }
         stage.history().keys.extend(inboxes);
+        let stored =
+            script.stored.map(|stored| StoredValues::add(stored, &mut stage.history().keys)).unwrap_or_default();
 
         let work = script.work.clone();
         let recorded = stage.clone();
@@ -84,7 +100,7 @@ impl Clients {
             application::configure(builder, Recorder { stage: recorded.clone(), node }, &work, copies)
         };
         stage.start(script, app).await;
-        Self { stage, settings, verbs: all_verbs }
+        Self { stage, settings, verbs: all_verbs, stored }
     }
 
     fn holds(&self, condition: impl Fn(&Snapshot) -> bool) -> bool {
@@ -101,7 +117,8 @@ impl Clients {
     }
 
     async fn fill(&self, script: &Script) {
-        self.probe(self.verbs.iter().map(|verbs| verbs[0]).collect()).await;
+        self.probe(self.verbs.iter().map(|verbs| verbs[0]).enumerate().collect(), Purpose::Probe).await;
+        self.probe_stored(Verb::Put).await;
         let timers: Map<str, u64> = self.stage.sim.node(0).map("timers");
         for work in &script.work {
             let Work::Timers(count) = work else { continue };
@@ -111,18 +128,31 @@ impl Clients {
         }
     }
 
-    /// Runs one verb on each key.
-    async fn probe(&self, verbs: Vec<Verb>) {
+    async fn probe_stored(&self, verb: Verb) {
+        if !self.stored.keys.is_empty() {
+            self.probe(self.stored.keys.clone().map(|key| (key, verb)).collect(), Purpose::BulkProbe).await;
+        }
+    }
+
+    /// Runs one verb on each of these keys.
+    async fn probe(&self, probes: Vec<(usize, Verb)>, purpose: Purpose) {
+        let at_once = match purpose {
+            Purpose::BulkProbe => PROBES_AT_ONCE.min(PROBE_BYTES_AT_ONCE.div_ceil(self.stored.value_bytes)),
+            _ => PROBES_AT_ONCE,
+        };
         let mut random = self.stage.sim.random();
-        for batch in Vec::from_iter(verbs.into_iter().enumerate()).chunks(PROBES_AT_ONCE) {
-            let begin = |&(key, verb)| self.begin(self.any_node(&mut random), key, verb, true);
+        for batch in probes.chunks(at_once) {
+            let begin = |&(key, verb)| self.begin(self.any_node(&mut random), key, verb, purpose);
             let tasks = Vec::from_iter(batch.iter().filter_map(begin));
             self.stage.wait_until(2 * self.settings.deadline, || tasks.iter().all(JoinHandle::is_finished)).await;
         }
     }
 
     /// Begins an operation, and records it. Without a node, it fails at once.
-    fn begin(&self, node: Option<usize>, key: usize, verb: Verb, is_probe: bool) -> Option<JoinHandle<()>> {
+    fn begin(&self, node: Option<usize>, key: usize, verb: Verb, purpose: Purpose) -> Option<JoinHandle<()>> {
+        let is_probe = purpose != Purpose::Load;
+        let access = StoredAccess { value_bytes: self.stored.value_bytes, reads_whole: purpose == Purpose::BulkProbe };
+        let stored = self.stored.keys.contains(&key).then_some(access);
         let now = self.stage.now();
         let mut history = self.stage.history();
         let number = history.operations.len();
@@ -130,7 +160,7 @@ impl Clients {
         let waits = if node.is_some() { self.settings.deadline } else { Duration::ZERO };
         let operation = Operation::new(caller, Some(key), verb, now..now + waits);
         history.operations.push(Operation { outcome: Outcome::NotExecuted, is_probe, ..operation });
-        Some(self.stage.sim.spawn_on(node?, run_and_record(self.stage.clone(), self.settings, number)))
+        Some(self.stage.sim.spawn_on(node?, run_and_record(self.stage.clone(), self.settings, number, stored)))
     }
 
     async fn keep_busy(self, first_rate: u32) {
@@ -151,10 +181,11 @@ impl Clients {
         // Clients cannot tell that a node is stalled, or not ready.
         let node = self.any_node_with(random, |process| process.exists() && process != Process::Leaving);
         let key = random.index(self.verbs.len());
-        let allowed = Vec::from_iter(self.verbs[key].iter().filter(|verb| load.verbs.contains(verb)));
+        let (key, verbs) = self.stored.draw(random).unwrap_or((key, self.verbs[key]));
+        let allowed = Vec::from_iter(verbs.iter().filter(|verb| load.verbs.contains(verb)));
         let drawn = allowed.get(random.index(allowed.len().max(1)));
         let verb = drawn.filter(|_| node.is_none_or(|node| writers.contains(&node)));
-        self.begin(node, key, verb.map_or(Verb::Read, |verb| **verb), false);
+        self.begin(node, key, verb.map_or(Verb::Read, |verb| **verb), Purpose::Load);
     }
 
     /// Sends commands to the task of each key. The history has the tasks, and not these commands.
@@ -202,9 +233,16 @@ impl Clients {
     }
 
     async fn audit(&self) {
-        let keys = self.stage.history().keys.len();
-        self.probe(vec![Verb::Read; keys]).await;
+        self.probe(self.audited_keys().into_iter().map(|key| (key, Verb::Read)).collect(), Purpose::Probe).await;
         self.ask_status().await;
+    }
+
+    /// Stored values that the load has not written are left to the end, because reading them all would take the links.
+    fn audited_keys(&self) -> BTreeSet<usize> {
+        let history = self.stage.history();
+        let of_load = (0..history.keys.len()).filter(|key| !self.stored.keys.contains(key));
+        let writes = history.operations.iter().filter(|operation| !operation.is_probe && operation.verb != Verb::Read);
+        of_load.chain(writes.filter_map(|write| write.key)).collect()
     }
 
     async fn ask_status(&self) {
@@ -232,13 +270,15 @@ impl Clients {
         if script.work.iter().any(|work| matches!(work, Work::Tasks { .. })) {
             sleep(TASKS_START_WITHIN).await;
         }
+        self.stage.end_metering();
+        self.probe_stored(Verb::Read).await;
         self.audit().await;
         self.stage.observe();
     }
 }
 
 /// `None` if the node was stalled until the client gave up.
-fn take_request(stage: &Stage, settings: Settings, number: usize) -> Option<Request> {
+fn take_request(stage: &Stage, settings: Settings, number: usize, stored: Option<StoredAccess>) -> Option<Request> {
     let Operation { node, key, verb, time, .. } = stage.history().operations[number].clone();
     let Key { name, kind } = stage.history().keys[key?].clone();
     let deadline = Instant::now() + time.end.checked_sub(stage.now())?;
@@ -251,11 +291,12 @@ fn take_request(stage: &Stage, settings: Settings, number: usize) -> Option<Requ
         kind: kind.unwrap_or(Kind::Booking),
         verb,
         deadline,
+        stored,
     })
 }
 
-async fn run_and_record(stage: Stage, settings: Settings, number: usize) {
-    let Some(request) = take_request(&stage, settings, number) else { return };
+async fn run_and_record(stage: Stage, settings: Settings, number: usize, stored: Option<StoredAccess>) {
+    let Some(request) = take_request(&stage, settings, number, stored) else { return };
     let mut gap_reports = stage.gap_reports(&request.node, &request.key);
     let answer = request.run().await;
     gap_reports.extend(stage.gap_reports(&request.node, &request.key));

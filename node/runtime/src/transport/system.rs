@@ -110,6 +110,12 @@ pub trait System: Send + Sync + 'static {
         Duration::ZERO
     }
 
+    /// Without threads: how long it takes to write and sync so many bytes.
+    #[doc(hidden)]
+    fn simulated_write_time(&self, _bytes: usize) -> Duration {
+        self.simulated_sync_time()
+    }
+
     /// Reads the identity in `directory`. The node does so when it starts, and every minute.
     ///
     /// # Errors

@@ -8,6 +8,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::script::{Kind, Verb, Who};
+use super::traffic::Reading;
 
 pub type Nodes = BTreeSet<usize>;
 pub type Period = Range<Duration>;
@@ -34,6 +35,9 @@ pub struct History {
     pub set_aside: Vec<SetAside>,
     pub runs: Vec<Run>,
     pub statuses: Vec<Status>,
+    /// If the plan has sizes: one at its beginning, before each step, and at its end.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub traffic: Vec<Reading>,
     /// The lost writes that all processes have counted.
     pub reported_lost_writes: u64,
     pub end: Duration,

@@ -9,6 +9,7 @@ use swimring_proto::diagnosis::names;
 
 use super::history::{History, NEVER, Nodes, Operation, Period, Run, Task};
 use super::script::{Limit, Measure};
+use super::traffic::Traffic;
 use crate::test_kit::host::QUIET_STEP;
 
 /// Failures that are at most this far apart belong to one outage, even if other operations succeed between them.
@@ -19,6 +20,8 @@ pub struct Impact {
     #[serde(flatten)]
     pub total: Cost,
     pub reported_lost_writes: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub traffic: Option<Traffic>,
     pub faults: Vec<FaultImpact>,
     pub work: Vec<WorkImpact>,
     /// The runs of jobs and effects that began more than once.
@@ -43,6 +46,8 @@ pub struct FaultImpact {
     pub at_ms: u64,
     pub fault: String,
     pub has_hit: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub traffic: Option<Traffic>,
     pub groups: Vec<GroupImpact>,
 }
 
@@ -74,6 +79,7 @@ impl Impact {
         Self {
             total: Cost::of(history, &history.all_nodes(), &(Duration::ZERO..NEVER)),
             reported_lost_writes: history.reported_lost_writes,
+            traffic: Traffic::during(&history.traffic, &(Duration::ZERO..NEVER)),
             faults: by_fault(history),
             work: by_work(history, &runs),
             repeated_runs: runs.iter().filter(|(task, runs)| is_single(task) && runs.len() > 1).count(),
@@ -82,7 +88,7 @@ impl Impact {
 
     /// Sentences about what is not the cost of one fault.
     pub(super) fn remarks(&self) -> Vec<String> {
-        let mut remarks = Vec::new();
+        let mut remarks = Vec::from_iter(self.traffic.map(|traffic| format!("the whole run: {traffic}")));
         if self.total.lost_writes + self.reported_lost_writes > 0 {
             remarks
                 .push(format!("the nodes count {} keys that have lost writes in a merge", self.reported_lost_writes));
@@ -177,7 +183,14 @@ fn by_fault(history: &History) -> Vec<FaultImpact> {
         };
         let groups = [&fault.nodes, &others].into_iter().map(of_group);
         let groups = groups.filter(|group| fault.has_hit && group.cost != Cost::default()).collect();
-        FaultImpact { at_ms: began.as_millis() as u64, fault: fault.text.clone(), has_hit: fault.has_hit, groups }
+        let traffic = Traffic::during(&history.traffic, &(began..next)).filter(|_| fault.has_hit);
+        FaultImpact {
+            at_ms: began.as_millis() as u64,
+            fault: fault.text.clone(),
+            has_hit: fault.has_hit,
+            traffic,
+            groups,
+        }
     });
     impacts.collect()
 }
@@ -274,6 +287,9 @@ impl Display for Impact {
             let width = fault.groups.iter().map(|group| group.callers.len()).max().unwrap_or(0);
             for group in &fault.groups {
                 write!(f, "\n  {:width$}  {}", group.callers, group.cost)?;
+            }
+            if let Some(traffic) = fault.traffic {
+                write!(f, "\n  {traffic}")?;
             }
         }
         self.remarks().iter().try_for_each(|remark| write!(f, "\n{remark}"))

@@ -60,6 +60,9 @@ pub fn impact(history: &History) -> String {
     let mut rows = vec![row("the whole run".into(), "all callers", &impact.total)];
     for fault in &impact.faults {
         let mut label = format!("at {}: {}", seconds(fault.at_ms), fault.fault);
+        if let Some(traffic) = fault.traffic {
+            label = format!("{label}: {traffic}");
+        }
         rows.extend(fault.groups.iter().map(|group| row(std::mem::take(&mut label), &group.callers, &group.cost)));
         if fault.groups.is_empty() {
             rows.push(row(

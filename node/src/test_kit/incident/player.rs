@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use self::actions::Lasting;
 use self::files::Files;
+use self::metering::Metering;
 use super::history::{History, NEVER, Nodes, PlayedStep, Process};
 use super::script::{Action, Load, Repeat, Script, Start, Step, Who};
 use crate::test_kit::Sim;
@@ -19,6 +20,7 @@ use crate::{Builder, Swimring};
 
 mod actions;
 mod files;
+mod metering;
 mod observer;
 mod processes;
 
@@ -39,6 +41,8 @@ pub(in crate::test_kit) struct StageState {
     load: Option<(Load, Nodes)>,
     /// The index in the history of each ring, by its digest.
     rings: BTreeMap<u128, usize>,
+    /// While a script with sizes plays.
+    metering: Option<Metering>,
 }
 
 /// One run of a script.
@@ -115,6 +119,7 @@ impl Stage {
     /// Returns when the last step has ended. The history goes on until the test ends.
     pub async fn play(&self, script: &Script) {
         self.begin_history(script);
+        self.begin_metering(script);
         let player = Player {
             stage: self,
             sim: &self.sim,
@@ -146,6 +151,7 @@ impl Player<'_> {
 
     async fn play_step(&self, step: &Step) {
         let index = self.record(step);
+        self.stage.record_traffic();
         let began = Instant::now();
         let Repeat { every, times } = step.repeat.unwrap_or(Repeat { every: Duration::ZERO, times: 1 });
         // Removing another step changes none of its choices, which helps shrinking.

@@ -7,11 +7,13 @@ use serde::{Deserialize, Serialize};
 
 pub use self::options::{Options, Overrides};
 pub use self::parse::ScriptError;
+pub use self::sizes::{Bandwidth, Stored};
 use crate::test_kit::DiskFault;
 
 mod options;
 mod parse;
 mod print;
+mod sizes;
 mod validate;
 pub mod words;
 
@@ -59,7 +61,9 @@ pub struct Script {
     pub discovers_seeds: bool,
     /// How packets travel without a fault.
     pub links: Vec<Link>,
+    pub bandwidth: Bandwidth,
     pub data: Data,
+    pub stored: Option<Stored>,
     pub work: Vec<Work>,
     pub steps: Vec<Step>,
     pub limits: Vec<Limit>,
@@ -390,6 +394,12 @@ impl Action {
         let only_looks =
             matches!(self, Self::Run(Command::Status, _) | Self::Disk(DiskAction::Backup | DiskAction::Snapshot, _));
         !only_looks && !matches!(self, Self::Load(_) | Self::Heal | Self::Settle)
+    }
+
+    /// Whether it is part of the routine operation of a healthy cluster.
+    pub fn is_planned(&self) -> bool {
+        use ProcessAction::{Cordon, Deploy, Leave, Start};
+        !self.is_fault() || matches!(self, Self::Process(Leave | Start | Deploy | Cordon, _))
     }
 
     pub fn selections(&mut self) -> Vec<&mut Who> {

@@ -87,6 +87,9 @@ fn less_setup(script: &Script) -> Vec<Script> {
             machine.zone = None;
         }
     }));
+    smaller.push(changed(script, |script| script.stored = None));
+    smaller.push(changed(script, |script| script.bandwidth.link = None));
+    smaller.push(changed(script, |script| script.bandwidth.disk = None));
     smaller.extend((0..script.work.len()).map(|index| changed(script, |script| _ = script.work.remove(index))));
     smaller.extend((0..script.links.len()).map(|index| changed(script, |script| _ = script.links.remove(index))));
     smaller.extend(script.options.without_one().map(|options| Script { options, ..script.clone() }));

@@ -95,6 +95,7 @@ impl Sim {
         self.0.lock().played.push(script.clone());
         self.stage().play(&Script { nodes: self.machines(), ..script.clone() }).await;
         self.settled().await;
+        self.stage().end_metering();
     }
 
     /// The nodes of the test, as a plan would describe them.
@@ -112,6 +113,8 @@ impl Sim {
 
     /// Checks that a script can run on the nodes of the test.
     fn fit(&self, script: Script) -> Script {
+        // The test has its own data, so the bandwidth is not scaled.
+        let script = Script { stored: None, ..script };
         let machines = self.machines();
         let started = self.0.lock().started_for.clone().unwrap_or_default();
         let fits = (script.nodes.is_empty() || script.nodes == machines)

@@ -227,7 +227,7 @@ impl Writer {
         write: impl FnOnce(&mut Files) -> io::Result<Size> + Send + 'static,
     ) -> io::Result<Size> {
         self.saving.state().write_timer.begin(self.clock.now());
-        let sync_time = self.clock.system().simulated_sync_time();
+        let sync_time = self.clock.system().simulated_write_time(self.batch_bytes);
         let written = self.watch(delayed(sync_time, self.in_background(write))).await;
         let took = self.saving.state().write_timer.end(self.clock.now());
         self.patience.note_write(took, !self.store.syncs() || self.lacks_other_owners());

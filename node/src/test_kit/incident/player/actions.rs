@@ -121,7 +121,7 @@ impl Player<'_> {
                 self.record_disk_loss(node);
             }
             DiskAction::Wiped => {
-                self.sim.shared().lock().slots[node].disk = Default::default();
+                self.sim.replace_disk(node);
                 self.record_disk_loss(node);
             }
             _ => {

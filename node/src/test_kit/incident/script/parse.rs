@@ -9,7 +9,7 @@ use super::validate::Statement;
 use super::words::{Parsed, call, canonical, delay, duration, number, pair, percent, statements, time, unknown, words};
 use super::{
     Action, Data, Limit, Link, Load, Machine, Measure, Overrides, ProcessAction, Quality, Repeat, Script, Start, Step,
-    Who, Work,
+    Stored, Who, Work,
 };
 
 /// The majority rule allows no more, and whole nodes are too slow for more.
@@ -18,8 +18,22 @@ const RATES: RangeInclusive<u32> = 0..=10_000;
 const SECOND: Duration = Duration::from_secs(1);
 const TASKS_SAVE_IN: Duration = Duration::from_millis(200);
 const SAVE_MAX: Duration = Duration::from_secs(5);
-const STATEMENTS: [&str; 12] =
-    ["nodes", "options", "seeds", "link", "data", "work", "job", "timers", "tasks", "at", "then", "expect"];
+const STATEMENTS: [&str; 14] = [
+    "nodes",
+    "options",
+    "seeds",
+    "link",
+    "bandwidth",
+    "data",
+    "stored",
+    "work",
+    "job",
+    "timers",
+    "tasks",
+    "at",
+    "then",
+    "expect",
+];
 /// Each action, and how it is written.
 const USAGES: [(&str, &str); 10] = [
     ("cut", "cut WHO [from WHO]"),
@@ -98,6 +112,9 @@ impl Script {
             }
             ["expect", rest @ ..] => return Ok(Statement::Limit(push(&mut self.limits, limit(rest)?))),
             ["options", flags @ ..] => return self.options.add(&flags.join(" ")).map(|()| Statement::Options),
+            ["bandwidth", rest @ ..] => return self.bandwidth.set(rest).map(|()| Statement::Bandwidth),
+            ["stored", ..] if self.stored.is_some() => return Err("a plan has one `stored`: remove one".into()),
+            ["stored", rest @ ..] => self.stored = Some(Stored::parse(rest)?),
             ["seeds", "discovered"] => self.discovers_seeds = true,
             ["seeds", ..] => return Err("write `seeds discovered`, or leave it out for the first three nodes".into()),
             ["restart", rest @ ..] => self.add_restart(rest)?,
@@ -159,7 +176,7 @@ fn unknown_or_replaced(word: &str, known: &[&str]) -> String {
     }
 }
 
-fn within<T: FromStr + PartialOrd + Display>(what: &str, text: &str, range: RangeInclusive<T>) -> Parsed<T> {
+pub(super) fn within<T: FromStr + PartialOrd + Display>(what: &str, text: &str, range: RangeInclusive<T>) -> Parsed<T> {
     let value = text.parse().ok().filter(|value| range.contains(value));
     value.ok_or_else(|| format!("{what} is a number from {} to {}, not {text:?}", range.start(), range.end()))
 }

@@ -4,7 +4,7 @@ use std::fmt::{Display, Formatter, Result};
 use std::time::Duration;
 
 use super::words::time;
-use super::{Action, Data, Limit, Link, Load, Quality, Script, Start, Step, Verb, Who, Work};
+use super::{Action, Bandwidth, Data, Limit, Link, Load, Quality, Script, Start, Step, Verb, Who, Work};
 
 impl Display for Script {
     fn fmt(&self, f: &mut Formatter<'_>) -> Result {
@@ -23,6 +23,10 @@ impl Display for Script {
             writeln!(f, "seeds discovered")?;
         }
         write_lines(f, &self.links)?;
+        if self.bandwidth != Bandwidth::default() {
+            writeln!(f, "{}", self.bandwidth)?;
+        }
+        write_lines(f, self.stored.as_slice())?;
         if self.data != Data::default() {
             writeln!(f, "{}", self.data)?;
         }

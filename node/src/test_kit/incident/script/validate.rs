@@ -22,6 +22,7 @@ pub enum Statement {
     /// By the index of its last node.
     Nodes(usize),
     Options,
+    Bandwidth,
     Data,
     Link(usize),
     Work(usize),
@@ -30,7 +31,7 @@ pub enum Statement {
     Other,
 }
 
-fn require(holds: bool, problem: impl Into<String>) -> Parsed<()> {
+pub(super) fn require(holds: bool, problem: impl Into<String>) -> Parsed<()> {
     if holds { Ok(()) } else { Err(problem.into()) }
 }
 
@@ -56,6 +57,7 @@ impl Script {
         for (index, limit) in self.limits.iter().enumerate() {
             self.validate_fixed(&limit.callers).map_err(at(Statement::Limit(index)))?;
         }
+        self.validate_bandwidth().map_err(at(Statement::Bandwidth))?;
         self.validate_size().map_err(at(Statement::Data))
     }
 
