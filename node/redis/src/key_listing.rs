@@ -1,15 +1,19 @@
 //! Lists and counts the keys of this node, for `SCAN`, `KEYS`, `DBSIZE` and `FLUSHDB` at any node.
 
+use bytes::Bytes;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use swimring_membership::codec::{self, Blob, Slice};
+use swimring_membership::codec::{self, Blob, Malformed, Slice};
 use swimring_runtime::service::{Entry, Request, ServiceError, handler};
 use swimring_values::encode;
 use swimring_values::replica::{Access, GROUPS_LOG2};
 use swimring_values::store::{Replica, Store};
 
-use crate::commands::glob::Pattern;
-use crate::commands::run::kind_of;
+pub(crate) use self::cursor::Cursor;
 use crate::commands::stored_key;
+
+mod cursor;
+mod page;
 
 /// Runs at every member.
 pub(crate) const SERVICE: &str = "swimring.redis.keys";
@@ -27,7 +31,7 @@ pub(crate) struct Scan<'a> {
     pub(crate) database: u8,
     /// The group of keys to begin with.
     pub(crate) cursor: u32,
-    /// The node finishes the group in which it has seen this many keys, matching or not.
+    /// The page ends once the node has seen this many keys, matching or not. Without a rank, it finishes that group.
     pub(crate) count: u64,
     #[serde(borrow)]
     pub(crate) pattern: Slice<'a>,
@@ -45,56 +49,37 @@ pub(crate) enum KeysResponse {
     Count(u64),
 }
 
+/// Decodes what follows a message. `None` if nothing does.
+pub(crate) fn decode_appended<T: DeserializeOwned>(appended: &[u8]) -> Result<Option<T>, Malformed> {
+    (!appended.is_empty()).then(|| codec::decode_long(appended)).transpose()
+}
+
 pub(crate) fn service(store: Store) -> Entry {
     let answer = move |request: Request| {
         let store = store.clone();
         async move {
-            let request = codec::decode_long(&request.body).map_err(|_| "this is not a question")?;
+            let malformed = |_| "this is not a question";
+            let (request, appended) = codec::decode_long_prefix(&request.body).map_err(malformed)?;
+            let rank = decode_appended(appended).map_err(malformed)?;
             store.loaded().await;
-            let response = match request {
-                KeysRequest::Scan(scan) => page(&store, scan).await,
-                KeysRequest::Count(database) => KeysResponse::Count(count(&store, database).await),
-            };
-            Ok::<_, ServiceError>(encode(&response))
+            Ok::<Bytes, ServiceError>(match request {
+                KeysRequest::Scan(scan) => encoded_page(&store, scan, rank).await.into(),
+                KeysRequest::Count(database) => encode(&KeysResponse::Count(count(&store, database).await)),
+            })
         }
     };
     Entry::new(handler(answer)).everywhere()
 }
 
-async fn page(store: &Store, scan: Scan<'_>) -> KeysResponse {
-    let now = store.now().unwrap_or_default();
-    let prefix = stored_key(scan.database, b"");
-    let pattern = Pattern::new(scan.pattern.0);
-    let mut names = Vec::new();
-    let mut seen = 0;
-    let mut group = scan.cursor;
-    // The lock is held for one group at a time, and not while patterns are matched, so that no call waits long.
-    while group < 1 << GROUPS_LOG2 && seen < scan.count {
-        let mut found: Vec<Vec<u8>> = Vec::new();
-        store.with(|replica| {
-            for entry in replica
-                .entries()
-                .group(group as usize)
-                .iter()
-                .filter(|entry| entry.is_live(now) && !replica.is_leftover(entry.place()))
-            {
-                let Some(key) = entry.content().key().strip_prefix(&*prefix) else { continue };
-                seen += 1;
-                if scan.kind.is_empty() || scan.kind == kind_of(entry) {
-                    found.push(key.to_vec());
-                }
-            }
-        });
-        for key in found {
-            tokio::task::coop::consume_budget().await;
-            if pattern.matches(&key) {
-                names.push(Blob(key));
-            }
-        }
-        group += 1;
+/// Since 0.1.5, a rank may follow the request, and a [`Cursor`] then follows the response. Earlier releases ignore the rank.
+async fn encoded_page(store: &Store, scan: Scan<'_>, rank: Option<u32>) -> Vec<u8> {
+    let (names, next) = page::list(store, scan, rank).await;
+    let mut bytes = Vec::new();
+    codec::encode(&KeysResponse::Page { names, next: if next < Cursor::END { next.group } else { 0 } }, &mut bytes);
+    if rank.is_some() {
+        codec::encode(&next, &mut bytes);
     }
-    let next = if group < 1 << GROUPS_LOG2 { group } else { 0 };
-    KeysResponse::Page { names, next }
+    bytes
 }
 
 /// Counts the keys of a database that this node owns.
@@ -126,6 +111,7 @@ mod tests {
         assert_eq!(*encode(&KeysRequest::Count(1)), *b"\x01\x01");
         let page = KeysResponse::Page { names: vec![Blob(b"k".to_vec())], next: 5 };
         assert_eq!(*encode(&page), *b"\0\x01\x01k\x05");
+        assert_eq!(*encode(&Cursor { group: 5, rank: 6 }), *b"\x05\x06");
         assert_eq!(*encode(&KeysResponse::Count(5)), *b"\x01\x05");
     }
 }

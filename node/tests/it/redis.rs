@@ -1,5 +1,7 @@
 //! Redis clients at real nodes.
 
+use std::collections::BTreeSet;
+
 use rustix::process::Signal;
 use swimring::membership::codec::{self, Blob};
 use swimring::proto::redis::reply::Reply;
@@ -28,6 +30,36 @@ fn clients_use_any_node_and_keep_their_keys_while_nodes_restart() {
         ":1 +OK +QUEUED +QUEUED +QUEUED *3 :6 +OK $-1"
     );
     assert_eq!(talk(&a, "SELECT 1\nSET other 1\nFLUSHDB\nDBSIZE\nSELECT 0\nDBSIZE"), "+OK +OK +OK :0 +OK :49");
+}
+
+#[test]
+fn a_scan_lists_a_large_tag_in_pages_while_keys_change_and_move() {
+    let testbed = Testbed::new();
+    let [a, mut b] = testbed.cluster(REDIS);
+    let mut unseen: BTreeSet<String> = (0..5_000).map(|key| format!("{{t}}{key}")).collect();
+    for keys in Vec::from_iter(unseen.iter().map(String::as_str)).chunks(500) {
+        assert_eq!(talk(&a, &format!("MSET {} v", keys.join(" v "))), "+OK");
+    }
+    let mut cursor = "0".to_owned();
+    for page in 0.. {
+        let count = if page < 5 { 10 } else { 1_500 };
+        let reply = talk(&a, &format!("SCAN {cursor} COUNT {count}"));
+        let mut words = reply.split(' ').filter(|word| !word.starts_with(['*', '$']));
+        cursor = words.next().unwrap().to_owned();
+        let names = Vec::from_iter(words);
+        assert!(names.len() <= count, "{reply}");
+        for name in &names {
+            assert!(unseen.remove(*name) || name.contains("new"), "{name} is listed twice");
+        }
+        if cursor == "0" {
+            break;
+        }
+        assert_eq!(talk(&a, &format!("DEL {}\nSET {{t}}new{page} v", names[0])), ":1 +OK");
+        if page == 2 {
+            b.stop();
+        }
+    }
+    assert_eq!(unseen, BTreeSet::new());
 }
 
 /// A part of what `clients.rs` tries with the libraries themselves.

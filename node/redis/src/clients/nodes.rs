@@ -11,6 +11,7 @@ use swimring_proto::view::View;
 use swimring_runtime::host::CALL_TIMEOUT;
 use swimring_values::encode;
 use swimring_values::replica::GROUPS_LOG2;
+use swimring_values::replica::stored::entries::rank_of;
 use swimring_values::store::Store;
 use tokio::time::timeout;
 
@@ -22,8 +23,8 @@ use crate::commands::parser::number;
 use crate::commands::reply::Reply;
 use crate::commands::run::{integer, syntax_error};
 use crate::commands::split::{Command, after_first_parts};
-use crate::commands::{DATABASES, table, tag};
-use crate::key_listing::{self, KeysRequest, KeysResponse, Scan};
+use crate::commands::{DATABASES, stored_key, table, tag};
+use crate::key_listing::{self, Cursor, KeysRequest, KeysResponse, Scan, decode_appended};
 use crate::keyspace::{self, Keyspace};
 use crate::node::Redis;
 use crate::service::ask;
@@ -56,7 +57,8 @@ pub(super) fn is_flush_option(options: &[Bytes]) -> bool {
 
 async fn scan(redis: &Redis, database: u8, command: &Command) -> Result<Reply, Reply> {
     let invalid = || Reply::error("invalid cursor");
-    let cursor = number(&command[1]).and_then(|cursor| u32::try_from(cursor).ok()).ok_or_else(invalid)?;
+    let cursor =
+        number(&command[1]).and_then(|cursor| u64::try_from(cursor).ok()).map(Cursor::decode).ok_or_else(invalid)?;
     let mut pattern = &b"*"[..];
     let mut count = 10;
     let mut kind = String::new();
@@ -75,49 +77,76 @@ async fn scan(redis: &Redis, database: u8, command: &Command) -> Result<Reply, R
         }
     }
     let count = (count as u64).min(KEYS_AT_ONCE);
-    let (names, next) = keys(redis, Scan { database, cursor, count, pattern: Slice(pattern), kind: &kind }).await?;
+    let (names, next) =
+        keys(redis, Scan { database, cursor: 0, count, pattern: Slice(pattern), kind: &kind }, cursor).await?;
     let names = names.into_iter().map(Reply::text).collect();
-    Ok(Reply::Array(vec![Reply::text(next.to_string()), Reply::Array(names)]))
+    Ok(Reply::Array(vec![Reply::text(next.encode().to_string()), Reply::Array(names)]))
 }
 
 async fn all_keys(redis: &Redis, database: u8, pattern: &[u8]) -> Result<Reply, Reply> {
     let mut all = Vec::new();
     let mut bytes = 0;
-    let mut scan = Scan { database, cursor: 0, count: KEYS_AT_ONCE, pattern: Slice(pattern), kind: "" };
+    let mut cursor = Cursor::START;
+    let scan = Scan { database, cursor: 0, count: KEYS_AT_ONCE, pattern: Slice(pattern), kind: "" };
     loop {
-        let (names, next) = keys(redis, scan).await?;
+        let (names, next) = keys(redis, scan, cursor).await?;
         bytes += names.iter().map(Vec::len).sum::<usize>();
         if bytes > NAMES_BYTES_MAX {
             return Err(Reply::error("the names of all keys are longer than 64 MiB: use SCAN"));
         }
         all.extend(names.into_iter().map(Reply::text));
-        if next == 0 {
+        if next == Cursor::END {
             return Ok(Reply::Array(all));
         }
-        scan.cursor = next;
+        cursor = next;
     }
 }
 
-/// Some keys of all nodes, and the cursor to continue with, or 0 at the end.
-async fn keys(redis: &Redis, scan: Scan<'_>) -> Result<(BTreeSet<Vec<u8>>, u32), Reply> {
-    let mut all_names = Vec::new();
-    let mut cursors = Vec::new();
-    for response in ask_about_keys(redis, &KeysRequest::Scan(scan)).await? {
+/// Some keys of all nodes from a cursor on, and the cursor to continue with.
+async fn keys(redis: &Redis, scan: Scan<'_>, from: Cursor) -> Result<(BTreeSet<Vec<u8>>, Cursor), Reply> {
+    let request = KeysRequest::Scan(Scan { cursor: from.group, ..scan });
+    let with_rank = encode(&(&request, from.rank));
+    let mut pages = ask_for_pages(redis, &with_rank).await?;
+    // A node has only indexed a large group.
+    while pages.next == from && from < Cursor::END {
+        pages = ask_for_pages(redis, &with_rank).await?;
+    }
+    // An earlier release would send the whole group for each page, and would refuse the cursor from a client.
+    if pages.has_earlier_release && pages.next.rank > 0 {
+        pages = ask_for_pages(redis, &encode(&request)).await?;
+    }
+    let cursor_of = |name: &[u8]| Cursor {
+        group: (redis.host().hash(tag(name)).0 >> (64 - GROUPS_LOG2)) as u32,
+        rank: rank_of(&stored_key(scan.database, name)),
+    };
+    let Pages { names, next, .. } = pages;
+    Ok((names.into_iter().filter(|name| (from..next).contains(&cursor_of(name))).collect(), next))
+}
+
+/// One page of each node.
+struct Pages {
+    names: Vec<Vec<u8>>,
+    /// All nodes have scanned up to here. Keys beyond it are left for the next page.
+    next: Cursor,
+    has_earlier_release: bool,
+}
+
+async fn ask_for_pages(redis: &Redis, request: &Bytes) -> Result<Pages, Reply> {
+    let mut pages = Pages { names: Vec::new(), next: Cursor::END, has_earlier_release: false };
+    for (response, cursor) in ask_about_keys(redis, request).await? {
         if let KeysResponse::Page { names, next } = response {
-            all_names.extend(names.into_iter().map(|name| name.0));
-            cursors.push(next);
+            let next_group = if next == 0 { Cursor::END } else { Cursor::before(next) };
+            pages.names.extend(names.into_iter().map(|name| name.0));
+            pages.next = pages.next.min(cursor.unwrap_or(next_group));
+            pages.has_earlier_release |= cursor.is_none();
         }
     }
-    // All nodes have scanned up to the lowest cursor. Keys beyond it are left for the next page.
-    let next = cursors.into_iter().filter(|next| *next > 0).min().unwrap_or(0);
-    let group_of = |key: &[u8]| redis.host().hash(tag(key)).0 >> (64 - GROUPS_LOG2);
-    all_names.retain(|name| next == 0 || group_of(name) < next.into());
-    Ok((all_names.into_iter().collect(), next))
+    Ok(pages)
 }
 
 async fn count(redis: &Redis, database: u8) -> Result<Reply, Reply> {
     let mut sum = 0;
-    for response in ask_about_keys(redis, &KeysRequest::Count(database)).await? {
+    for (response, _) in ask_about_keys(redis, &encode(&KeysRequest::Count(database))).await? {
         if let KeysResponse::Count(count) = response {
             sum += count;
         }
@@ -138,18 +167,19 @@ async fn flush(redis: &Redis, databases: RangeInclusive<u8>) -> Result<Reply, Re
 
 async fn flush_database(redis: &Redis, database: u8, has_deleted: &mut bool) -> Result<(), Reply> {
     let delete = table::find(b"DEL").ok_or_else(Reply::default)?;
-    let mut scan = Scan { database, cursor: 0, count: KEYS_AT_ONCE, pattern: Slice(b"*"), kind: "" };
+    let mut cursor = Cursor::START;
+    let scan = Scan { database, cursor: 0, count: KEYS_AT_ONCE, pattern: Slice(b"*"), kind: "" };
     loop {
-        let (names, next) = keys(redis, scan).await?;
+        let (names, next) = keys(redis, scan, cursor).await?;
         let command = std::iter::once(Bytes::from_static(b"DEL")).chain(names.into_iter().map(Bytes::from));
         match keyed::run(redis, database, &[Keyed::new(delete, command.collect())]).await.pop() {
             Some(error @ Reply::Error(_)) => return Err(error),
             deleted => *has_deleted |= deleted != Some(Reply::Integer(0)),
         }
-        if next == 0 {
+        if next == Cursor::END {
             return Ok(());
         }
-        scan.cursor = next;
+        cursor = next;
     }
 }
 
@@ -170,13 +200,16 @@ pub(super) async fn keyspace(redis: &Redis) -> Keyspace {
     redis.common.all_keys.or_count(count).await
 }
 
-async fn ask_about_keys(redis: &Redis, request: &KeysRequest<'_>) -> Result<Vec<KeysResponse>, Reply> {
+async fn ask_about_keys(redis: &Redis, request: &Bytes) -> Result<Vec<(KeysResponse, Option<Cursor>)>, Reply> {
     let check = || if redis.store().is_some_and(Store::refuses_to_list) { Err(may_be_missing()) } else { Ok(()) };
     check()?;
-    let answers = ask_all(redis, key_listing::SERVICE, &encode(request)).await?;
+    let answers = ask_all(redis, key_listing::SERVICE, request).await?;
     // Members may have been lost meanwhile.
     check()?;
-    let responses = answers.iter().map(|answer| codec::decode_long(answer));
+    let responses = answers.iter().map(|answer| {
+        let (response, appended) = codec::decode_long_prefix(answer)?;
+        decode_appended(appended).map(|cursor| (response, cursor))
+    });
     responses.collect::<Result<_, _>>().map_err(|_| Reply::error("a member runs another release"))
 }
 

@@ -95,6 +95,7 @@ impl<W> Replica<W> {
         for mut change in reader.entries.take_group(group) {
             if taking.doubts(&change) && !moving.outages.gaps().cover(change.place, change.copies) {
                 left_out += usize::from(!change.is_deleted);
+                self.saving.note_left_out();
                 continue;
             }
             self.saving.restore_deadline(now, &self.stored, &mut change, taking);
@@ -106,7 +107,10 @@ impl<W> Replica<W> {
     pub(crate) fn resume(&mut self, now: Instant, time_of_day: Duration, has_files_to_replace: bool) {
         self.saving.resume(now, &mut self.stored, time_of_day, has_files_to_replace);
         match &mut self.mode {
-            Mode::Moving(moving) => moving.check_all(now),
+            Mode::Moving(moving) => {
+                moving.check_all(now);
+                moving.expect_prefill(now);
+            }
             Mode::Epochs(epochs, _) => {
                 // New notes would not follow from what this node's own files have.
                 if has_files_to_replace {

@@ -10,13 +10,14 @@ use swimring_membership::{Instant, Name, NodeId};
 
 use self::blocks::{Batch, Trailer};
 use self::notes::{Moment, Stamp};
+use self::rewrite::{PIECE_BYTES, Rewrite};
 use self::taking::UnsetClock;
 use super::outages::{Losses, Outages};
 use super::stored::Stored;
 use super::stored::durability::SavePolicy;
 use super::stored::log::Checkpoint;
 use super::stored::past::Coverage;
-use super::stored::positions::{PositionNote, Positions};
+use super::stored::positions::Positions;
 use super::stored::view::ClusterView;
 
 pub(crate) mod blocks;
@@ -24,13 +25,14 @@ pub(crate) mod blocks;
 mod golden;
 pub(crate) mod notes;
 pub mod reading;
+mod rewrite;
 pub(crate) mod start;
 pub(crate) mod taking;
 
-/// About how many bytes a rewrite adds to the log while it holds the store.
-const REWRITE_STEP_BYTES: usize = 128 << 10;
 /// The least that a rewrite adds to a batch. Changes wait for the disk behind it.
 const REWRITE_BATCH_BYTES_MIN: usize = 4 << 20;
+/// The same if replies wait for each batch. A disk of 20 MB/s takes 50 ms for it.
+const AWAITED_BATCH_BYTES_MIN: usize = 1 << 20;
 
 /// How long the files keep what has moved to other nodes. These have it in memory only at first.
 const KEPT_FOR: Duration = Duration::from_secs(3);
@@ -41,8 +43,7 @@ pub(crate) struct Saving {
     complete_until: u64,
     /// Whether the files have nothing but the present entries, apart from the log.
     is_exact: bool,
-    /// The next group of a rewrite.
-    rewrite: Option<usize>,
+    rewrite: Option<Rewrite>,
     /// Up to this time, the files lack no change.
     logged_until: u64,
     /// The revision of the outages that the files have. `None`: the next batch has to say who is lost in any case.
@@ -80,14 +81,16 @@ impl Saving {
     /// Begins to add all entries to the log. Once they are written, earlier files are not needed.
     pub(crate) fn begin_rewrite<W>(&mut self, stored: &mut Stored<W>) {
         stored.entries.log.begin(self.clock_offset_ms.expect("the store has resumed"));
-        self.rewrite = Some(0);
+        self.rewrite = Some(Rewrite::default());
         self.saved_revision = None;
     }
 
     /// Up to how many bytes a rewrite fills the next batch. It adds twice as much as the changes, so that it ends however fast they come.
     pub(crate) fn rewrite_batch_bytes<W>(&self, stored: &Stored<W>) -> usize {
-        let changes = stored.entries.log.len();
-        changes + (2 * changes).min(stored.entries.log.changes_max / 4).max(REWRITE_BATCH_BYTES_MIN)
+        let log = &stored.entries.log;
+        let is_awaited = stored.durability.policy == SavePolicy::Synced && !log.has_gap;
+        let bytes_min = if is_awaited { AWAITED_BATCH_BYTES_MIN } else { REWRITE_BATCH_BYTES_MIN };
+        log.len() + (2 * log.changed_bytes()).min(log.changes_max / 4).max(bytes_min)
     }
 
     /// Does a little of a rewrite, unless the log has `bytes_max`. Returns whether it has done something.
@@ -97,28 +100,19 @@ impl Saving {
         positions: Option<&Positions>,
         bytes_max: usize,
     ) -> bool {
-        let until = bytes_max.min(stored.entries.log.len() + REWRITE_STEP_BYTES);
-        let before = self.rewrite;
+        let Some(rewrite) = self.rewrite.as_mut().filter(|_| stored.entries.log.is_on()) else { return false };
+        let until = bytes_max.min(stored.entries.log.len() + PIECE_BYTES);
+        let mut has_advanced = false;
         stored.entries.log.is_rewriting = true;
-        while let Some(group) = self.rewrite.filter(|group| *group < stored.config.layout.groups())
-            && stored.entries.log.len() < until
-        {
-            let log = &mut stored.entries.log;
-            log.mended_groups = log.mended_groups.max(group as u64 + 1);
-            if let Some(positions) = positions {
-                log.end_step();
-                log.note(group as u16, || {
-                    PositionNote::Group(positions.scheme, group as u16, positions.group(group as u16).to_vec())
-                });
-            }
-            stored.entries.log_group(group, |_| true);
-            self.rewrite = Some(group + 1);
+        while rewrite.group < stored.config.layout.groups() && stored.entries.log.len() < until {
+            rewrite.log_piece(&mut stored.entries, positions);
+            has_advanced = true;
         }
         stored.entries.log.is_rewriting = false;
-        self.rewrite != before
+        has_advanced
     }
 
-    /// Notes that the last batch of a rewrite is written, and that earlier files are gone.
+    /// Notes that the last batch of a rewrite is written, and that earlier files no longer count.
     pub(crate) fn end_rewrite<W>(&mut self, stored: &mut Stored<W>) {
         if self.rewrite.take().is_some() && stored.entries.log.is_on() {
             self.is_exact = stored.owns_keys();
@@ -144,7 +138,7 @@ impl Saving {
         copies: u8,
     ) -> Option<Batch> {
         stored.entries.log_removal_of_moved(now, KEPT_FOR);
-        let rewritten = self.rewrite.map(|group| group == stored.config.layout.groups());
+        let rewritten = self.rewrite.map(|rewrite| rewrite.group == stored.config.layout.groups());
         if rewritten == Some(true) {
             stored.entries.log.is_rewriting = true;
             stored.entries.log_moved(now);

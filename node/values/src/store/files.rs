@@ -1,7 +1,7 @@
 //! The files in which a store saves its values: which there are, which one is appended to, and when they go. Everything here waits for
 //! the disk.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::sync::Arc;
 
@@ -44,6 +44,8 @@ impl File {
 pub(super) struct Size {
     pub(super) bytes: u64,
     files: usize,
+    /// Whether files wait for their removal. They do not count.
+    pub(super) has_superseded: bool,
 }
 
 impl Size {
@@ -62,6 +64,8 @@ pub(super) struct Files {
     files: Vec<File>,
     /// Files that an earlier rewrite has replaced, and that are still there.
     obsolete: Vec<FileName>,
+    /// Files that the last rewrite has replaced, the oldest first. They are removed between later batches.
+    superseded: VecDeque<FileName>,
     /// Whether the last file may be appended to.
     is_open: bool,
     /// How many files were there when the last rewrite began.
@@ -81,7 +85,7 @@ impl Files {
     }
 
     pub(super) fn size(&self) -> Size {
-        Size { bytes: self.bytes(), files: self.files.len() }
+        Size { bytes: self.bytes(), files: self.files.len(), has_superseded: !self.superseded.is_empty() }
     }
 
     /// Whether some files are damaged, outdated, or those of another node.
@@ -146,7 +150,7 @@ impl Files {
         self.is_open = false;
     }
 
-    /// Writes a batch. After the last one of a rewrite, removes the files before it.
+    /// Writes a batch. After the last one of a rewrite, the files before it no longer count.
     pub(super) fn write(&mut self, batch: &Batch) -> io::Result<()> {
         self.set_aside_if_overruled()?;
         while let Some(name) = self.obsolete.last() {
@@ -179,11 +183,24 @@ impl Files {
         if self.files.iter().any(|file| file.kept_as == Some(OUTDATED)) {
             self.remove_outdated()?;
         }
+        if !self.are_to_be_replaced() {
+            let replaced = self.files.drain(..std::mem::take(&mut self.replaced));
+            self.superseded.extend(replaced.map(|file| file.name));
+        }
         // The oldest first: 0.1.2 reads all files, and without a later one, an earlier one would bring back what was deleted.
         while self.replaced > 0 {
             self.retire(0)?;
         }
         Ok(())
+    }
+
+    /// Removes up to so many of the files that the last rewrite has replaced.
+    pub(super) fn remove_superseded(&mut self, count: usize) -> io::Result<Size> {
+        for _ in 0..count.min(self.superseded.len()) {
+            self.directory.remove(&self.superseded[0].to_string())?;
+            self.superseded.pop_front();
+        }
+        Ok(self.size())
     }
 
     /// Removes what an unfinished rewrite has written. Otherwise attempts would fill the room that the next one needs.

@@ -168,7 +168,7 @@ impl Writer {
             let is_last = self.saving.closing.is_cancelled();
             self.verify_files(is_last).await;
             let had_unsaved = self.store.with(Replica::has_unsaved) == Some(true);
-            let written = self.write_next(is_last).await;
+            let written = self.write_and_tidy(is_last).await;
             let has_unsaved = self.store.with(Replica::has_unsaved) == Some(true);
             let has_failed = written.is_err();
             let reason = match self.withheld_for {
@@ -181,6 +181,7 @@ impl Writer {
                 Ok(is_rewriting) if is_rewriting && (has_unsaved || !is_last) => continue,
                 // The checkpoint after a rewrite says that the files are complete.
                 Ok(is_rewriting) if has_unsaved || !is_rewriting && had_unsaved => continue,
+                Ok(_) if self.size.has_superseded => continue,
                 Ok(_) if self.batch_bytes > BURST_BYTES => WRITE_EVERY_IN_BURST,
                 Ok(_) => WRITE_EVERY,
             };
@@ -300,6 +301,17 @@ impl Writer {
         self.size.weight() > REWRITE_FROM_BYTES.max((needed + waste_max) as u64)
     }
 
+    /// Writes one batch, and removes one file that a rewrite has replaced, so that no reply waits for the removal of all.
+    /// Returns whether a rewrite has more.
+    async fn write_and_tidy(&mut self, is_last: bool) -> io::Result<bool> {
+        let is_rewriting = self.write_next(is_last).await?;
+        if self.size.has_superseded {
+            let count = if is_last || !self.store.syncs() { usize::MAX } else { 1 };
+            self.size = self.on_disk(move |files| files.remove_superseded(count)).await?;
+        }
+        Ok(is_rewriting)
+    }
+
     /// Writes one batch. Returns whether a rewrite has more.
     async fn write_next(&mut self, is_last: bool) -> io::Result<bool> {
         let store = self.store.clone();
@@ -338,6 +350,7 @@ impl Writer {
             }
             if begins {
                 files.begin_rewrite();
+                files.remove_superseded(usize::MAX)?;
             }
             files.write(&batch).map(|()| files.size())
         };

@@ -7,10 +7,11 @@ use swimring_ring::KeyHash;
 
 use super::Epochs;
 use super::frame::Target;
-use super::message::{Message, item_of};
+use super::message::Message;
 use super::stamping::places;
 use crate::replica::stored::Stored;
-use crate::replica::stored::entries::{Change, Entry, Eviction, KeyValue, deletion_ends};
+use crate::replica::stored::encoding::Item;
+use crate::replica::stored::entries::{Change, Entry, Eviction, KeyValue, SectionId, deletion_ends};
 use crate::replica::stored::positions::PositionNote;
 
 /// With a longer backlog to a holder, the owner refuses writes that grow. The holder is dropped long before, unless values are large.
@@ -30,7 +31,7 @@ impl<W> Epochs<W> {
         self.wanted_copies = self.wanted_copies.max(entry.copies());
         self.waiters.needed_copies = self.waiters.needed_copies.max(entry.copies());
         let value = edits.map_or_else(|| entry.whole(), Cow::from);
-        let write = Message::Write { count, is_edit: edits.is_some(), item: item_of(entry, &value) };
+        let write = Message::Write { count, is_edit: edits.is_some(), item: Item::with_deadline(entry, &value) };
         for place in places(bundle.holders) {
             self.links.send_write(place, Target { arc, key }, &write);
             self.links[place].outbound.note_step(bundle.changed_in);
@@ -50,13 +51,20 @@ impl<W> Epochs<W> {
 
     /// Removes some expired entries. Returns false if there are none.
     pub(crate) fn sweep(&mut self, now: Instant, stored: &mut Stored<W>) -> bool {
-        let Some(group) = stored.entries.overdue_group(now) else { return false };
-        self.expire_group(now, stored, group as u16);
+        let Some(section) = stored.entries.overdue_section(now) else { return false };
+        self.expire_section(now, stored, section);
         true
     }
 
-    /// The tombstones are needed if epochs are turned off.
+    /// Removes all expired values of a group that this store serves.
     pub(super) fn expire_group(&mut self, now: Instant, stored: &mut Stored<W>, group: u16) {
+        for section in stored.entries.sections_with_expired(now, group.into()) {
+            self.expire_section(now, stored, section);
+        }
+    }
+
+    /// The tombstones are needed if epochs are turned off.
+    fn expire_section(&mut self, now: Instant, stored: &mut Stored<W>, section: SectionId) {
         let has_room = stored.entries.deleted() <= stored.entries.limits().entries_max;
         let expires = Some(if has_room { deletion_ends(now) } else { now });
         let tombstone = |entry: &Entry| Change {
@@ -71,13 +79,13 @@ impl<W> Epochs<W> {
         let has_expired =
             |entry: &&Entry| !entry.is_deleted() && !entry.is_live(now) && stored.serving.has(entry.place());
         let tombstones: Vec<Change> =
-            stored.entries.group(group.into()).iter().filter(has_expired).map(tombstone).collect();
+            stored.entries.section(section).iter().filter(has_expired).map(tombstone).collect();
         for tombstone in tombstones {
             let key_hash = tombstone.place;
             let key = stored.entries.key_number(tombstone.content.key());
             stored.entries.replace(tombstone);
             self.copy(stored, key_hash, key, None);
         }
-        stored.entries.sweep_tombstones(now, group.into());
+        stored.entries.sweep_tombstones(now, section);
     }
 }

@@ -70,8 +70,9 @@ impl<W> Moving<W> {
             let is_spare = |entry: &&Entry| !self.holders(entry.place(), entry.copies()).contains(&node);
             // Otherwise it lacks none, so ordinary writes do not pay for the search.
             if may_be_behind || changed.iter().any(is_spare) {
-                let is_lacked = |entry: &&Entry| !entry.is_at(peer.id) && stored.serving.has(entry.place());
-                for sibling in siblings_of(changed, stored.entries.group(group.into()).iter().filter(is_lacked), room) {
+                let lacked = stored.entries.unknown_at(group.into(), peer.id);
+                let is_served = |entry: &&Entry| stored.serving.has(entry.place());
+                for sibling in siblings_of(changed, lacked.filter(is_served), room) {
                     room -= bytes_of(sibling);
                     siblings.push(sibling);
                 }

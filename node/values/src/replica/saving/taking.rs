@@ -7,6 +7,7 @@ use swimring_proto::footprint::log_bytes_max;
 
 use super::Saving;
 use super::notes::Moment;
+use super::rewrite::Rewrite;
 use super::start::{Resumption, Saved};
 use crate::replica::stored::entries::{Change, deletion_ends};
 use crate::replica::stored::versions::{EARLIEST_TIME, written_at};
@@ -90,8 +91,12 @@ impl Saving {
             self.unset_clock.get_or_insert(clock);
         }
         let is_doubtful = resumption.is_doubtful(saved);
-        self.is_exact &= !is_doubtful;
         Taking { present_ms, began: now, doubted_until: is_doubtful.then_some(resumption.history.forgotten) }
+    }
+
+    /// Notes that the files have an entry which the store has not taken.
+    pub(crate) fn note_left_out(&mut self) {
+        self.is_exact = false;
     }
 
     /// Turns the saved deadline of an entry into one by the node's clock.
@@ -156,7 +161,7 @@ impl Saving {
         stored.clock.hear(now, time);
         // The files have the earlier deadlines.
         self.is_exact = false;
-        self.rewrite = self.rewrite.map(|_| 0);
+        self.rewrite = self.rewrite.map(|_| Rewrite::default());
         true
     }
 }

@@ -1,7 +1,7 @@
 //! The entries that a node keeps under keys, in groups of neighbouring key hashes on the ring.
 //!
-//! A group is small, so that a look at all entries of an arc, or at all that expire, holds up nothing else. Knows no ring, no
-//! clock and no other node.
+//! An ordinary group is small, so that a look at all its entries holds up nothing else. The keys of one `{tag}` can make a
+//! group large, and it then gets indexes. Knows no ring, no clock and no other node.
 
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
@@ -20,19 +20,26 @@ pub use self::content::KeyValue;
 pub use self::eviction::Eviction;
 use self::eviction::Uses;
 pub(crate) use self::eviction::{EVICTED_FOR, Evictions, Victim};
+pub(crate) use self::expiry::SectionId;
 use self::group::Group;
 use self::open::Cached;
 pub(crate) use self::open::{Base, Edited, Lacked};
+#[doc(hidden)]
+pub use self::ranks::rank_of;
 use super::cells::Layout;
 use super::entity;
 use super::log::Log;
-use super::versions::written_at;
 
 mod content;
 mod eviction;
+mod expiry;
 mod group;
+mod large;
 pub(super) mod open;
+mod ranks;
 mod saving;
+mod sections;
+mod staging;
 
 /// The expiry time of an entry that does not expire.
 const NEVER: Instant = Instant::from_nanos(u64::MAX);
@@ -360,27 +367,35 @@ impl Entries {
     /// Like [`get_by_number`](Self::get_by_number), to change what is known of its copies.
     pub fn by_number(&mut self, group: usize, number: u64) -> Option<&mut Entry> {
         let group = &mut self.groups[group];
-        group.position_of(number, &self.hasher).map(|at| &mut group.entries[at])
+        group.position_of(number, &self.hasher).map(|at| group.entry_mut(at))
     }
 
     /// Gives the entry of the key with this number a higher version, which no other process has yet.
     pub(crate) fn raise_version(&mut self, group: usize, number: u64, version: u64) {
-        let group = &mut self.groups[group];
-        let Some(entry) = group.position_of(number, &self.hasher).map(|at| &mut group.entries[at]) else { return };
+        let Some(at) = self.groups[group].position_of(number, &self.hasher) else { return };
+        let entry = &mut self.groups[group].entries[at];
         debug_assert!(version > entry.version);
         entry.version = version;
         entry.forget_all();
         self.log.put(entry);
+        self.note_change(group, at);
+    }
+
+    /// Notes that the entry at a position has another version or expiry.
+    fn note_change(&mut self, group: usize, at: usize) {
+        let due = self.groups[group].next_expiry;
+        self.groups[group].note_change(at);
+        self.schedule(group, due);
     }
 
     /// Lets the value of the key with this number expire by `deadline` at the latest, if it still has this version.
     pub(crate) fn expire_by(&mut self, group: usize, number: u64, version: u64, deadline: Instant) {
-        let is_meant = |entry: &&mut Entry| entry.version == version && !entry.is_deleted && entry.expires != NEVER;
-        let Some(entry) = self.by_number(group, number).filter(is_meant) else { return };
-        entry.expires = entry.expires.min(deadline);
-        let due = self.groups[group].next_expiry;
-        self.groups[group].next_expiry = due.min(deadline);
-        self.schedule(group, due);
+        let Some(at) = self.groups[group].position_of(number, &self.hasher) else { return };
+        let entry = &mut self.groups[group].entries[at];
+        if entry.version == version && !entry.is_deleted && entry.expires != NEVER {
+            entry.expires = entry.expires.min(deadline);
+            self.note_change(group, at);
+        }
     }
 
     /// The group of a key hash.
@@ -395,7 +410,7 @@ impl Entries {
 
     /// The entries of a group, to change what is known of their copies.
     pub fn group_mut(&mut self, group: usize) -> &mut [Entry] {
-        &mut self.groups[group].entries
+        self.groups[group].entries_mut()
     }
 
     /// Stores a value, which replaces an earlier one.
@@ -482,12 +497,9 @@ impl Entries {
         let Some(at) = self.groups[number].position(self.hasher.hash_one(key), key) else { return self.add(entry) };
         self.count(&entry, 1);
         self.log.put(&entry);
-        let group = &mut self.groups[number];
-        let replaced = std::mem::replace(&mut group.entries[at], entry);
-        let due = group.next_expiry;
-        group.next_expiry = due.min(expires);
+        let replaced = std::mem::replace(&mut self.groups[number].entries[at], entry);
         self.count(&replaced, -1);
-        self.schedule(number, due);
+        self.note_change(number, at);
     }
 
     fn add(&mut self, entry: Entry) {
@@ -526,79 +538,18 @@ impl Entries {
                 self.log.remove(removed.key_hash, removed.content.key());
             }
         }
-        let held = &mut self.groups[group];
-        held.shrink(&self.hasher);
-        held.next_expiry = held.entries.iter().map(|entry| entry.expires).min().unwrap_or(NEVER);
+        self.groups[group].summarize(&self.hasher);
         self.schedule(group, due);
     }
 
-    /// Removes the expired entries of the group that is most overdue. Returns false if no group has any.
-    ///
-    /// If `keeps` says so, an expired value leaves a tombstone, and an expired tombstone stays for another while.
-    pub fn sweep_next(&mut self, now: Instant, mut keeps: impl FnMut(&Entry) -> bool) -> bool {
-        let Some(group) = self.overdue_group(now) else { return false };
-        let mut expired = Vec::new();
-        let mut forgotten = self.forgotten;
-        self.retain(group, |entry| {
-            if entry.expires > now {
-                return true;
-            }
-            if !keeps(entry) {
-                forgotten = forgotten.max(written_at(entry.version));
-                return false;
-            }
-            if entry.is_deleted {
-                entry.expires = now + TOMBSTONE_LIFETIME;
-                return true;
-            }
-            expired.push(entry.to_tombstone(now));
-            false
-        });
-        self.forgotten = forgotten;
-        for entry in expired {
-            self.add(entry);
+    /// A version just above `held` that no entry of this key hash has.
+    pub(crate) fn free_version_after(&mut self, key_hash: KeyHash, held: u64) -> u64 {
+        let group = &mut self.groups[self.layout.group_of(key_hash)];
+        let mut version = held + 1;
+        while group.may_have_version(key_hash, version) {
+            version += 1;
         }
-        true
-    }
-
-    /// The group that is most overdue.
-    pub(crate) fn overdue_group(&self, now: Instant) -> Option<usize> {
-        self.due.first().filter(|(due, _)| *due <= now).map(|(_, group)| *group as usize)
-    }
-
-    pub(crate) fn is_overdue(&self, now: Instant, group: usize) -> bool {
-        self.groups[group].next_expiry <= now
-    }
-
-    /// Removes the expired tombstones of a group. Its expired values stay, and no longer make it overdue.
-    pub(crate) fn sweep_tombstones(&mut self, now: Instant, group: usize) {
-        if !self.is_overdue(now, group) {
-            return;
-        }
-        let has_ended = |entry: &Entry| entry.is_deleted && entry.expires <= now;
-        let ended = self.group(group).iter().filter(|entry| has_ended(entry));
-        self.forgotten = ended.map(|entry| written_at(entry.version)).fold(self.forgotten, u64::max);
-        self.retain(group, |entry| !has_ended(entry));
-        let next = self.group(group).iter().map(|entry| entry.expires).filter(|at| *at > now).min().unwrap_or(NEVER);
-        let due = std::mem::replace(&mut self.groups[group].next_expiry, next);
-        self.schedule(group, due);
-    }
-
-    /// When the next entry expires.
-    pub fn next_expiry(&self) -> Option<Instant> {
-        self.due.first().map(|(due, _)| *due)
-    }
-
-    /// Notes that the next expiry of a group may have changed from `before`.
-    fn schedule(&mut self, group: usize, before: Instant) {
-        let next = self.groups[group].next_expiry;
-        let number = group as u32;
-        if next != before {
-            self.due.remove(&(before, number));
-            if next != NEVER {
-                self.due.insert((next, number));
-            }
-        }
+        version
     }
 }
 

@@ -118,6 +118,11 @@ impl Log {
         self.bytes.len()
     }
 
+    /// The bytes that count towards [`changes_max`](Self::changes_max).
+    pub(crate) fn changed_bytes(&self) -> usize {
+        self.len() - self.rewritten_bytes
+    }
+
     pub(super) fn put(&mut self, entry: &Entry) {
         if let Some(offset) = self.clock_offset_ms {
             self.push(entry.place(), &Record::Put(item(entry, &entry.whole(), offset)));
@@ -134,6 +139,13 @@ impl Log {
         self.has_omitted |= self.omits_removals;
         if self.is_on() && !self.omits_removals {
             self.push(key_hash, &Record::Remove(key_hash.0, Slice(key)));
+        }
+    }
+
+    /// Unlike a handover, an expiry is never omitted: no other node needs the entry, and the files stay exact.
+    pub(super) fn remove_expired(&mut self, entry: &Entry) {
+        if self.is_on() {
+            self.push(entry.place(), &Record::Remove(entry.place().0, Slice(entry.content().key())));
         }
     }
 
@@ -196,7 +208,7 @@ impl Log {
         codec::encode(record, &mut self.bytes);
         if self.is_rewriting {
             self.rewritten_bytes += self.len() - before;
-        } else if self.len() - self.rewritten_bytes > self.changes_max {
+        } else if self.changed_bytes() > self.changes_max {
             self.abandon();
         }
     }

@@ -97,16 +97,11 @@ impl<W> Stored<W> {
         self.versions.last
     }
 
-    /// The lowest version above `held` that no other key of this key hash has. Offers and claims tell those apart by their versions.
+    /// A version just above `held` that no other key of this key hash has. Offers and claims tell those apart by their versions.
     pub(crate) fn version_after(&mut self, now: Instant, key_hash: KeyHash, held: u64) -> u64 {
         // The next turn still needs a later time than this one.
         self.next_version(now);
-        let group = self.entries.group(self.group(key_hash).into());
-        let is_taken = |version| group.iter().any(|entry| entry.version() == version && entry.place() == key_hash);
-        let mut version = held + 1;
-        while is_taken(version) {
-            version += 1;
-        }
+        let version = self.entries.free_version_after(key_hash, held);
         self.versions.raise_to(version);
         version
     }

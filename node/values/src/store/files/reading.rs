@@ -1,5 +1,6 @@
 //! Reads the files of a directory at a start, and finds out which are obsolete, damaged or missing.
 
+use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -54,6 +55,7 @@ impl Files {
             node,
             files: Vec::new(),
             obsolete: Vec::new(),
+            superseded: VecDeque::new(),
             is_open: false,
             replaced: 0,
             is_rewriting: false,

@@ -4,11 +4,15 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use super::group::Group;
+use super::sections::Section;
 use super::{Entries, Entry, NEVER};
 
 /// How many values are compared at least, and how many entries are looked at for them once there is one.
 const SAMPLE: usize = 32;
 const LOOKED_AT_MAX: usize = 4_096;
+/// A prime above any number of sections, so that steps of this length reach each of them once.
+const STRIDE: u64 = 2_654_435_761;
 
 /// What a full store does with a new value.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Default)]
@@ -78,28 +82,44 @@ impl Entries {
             Eviction::VolatileTtl => !entry.expires.as_nanos(),
             _ => stamp.wrapping_sub(entry.used.load(Relaxed)).into(),
         };
-        let may_go = |entry: &&Entry| !entry.is_deleted && (policy == Eviction::AllKeysLru || entry.expires != NEVER);
+        let may_go = |entry: &Entry| !entry.is_deleted && (policy == Eviction::AllKeysLru || entry.expires != NEVER);
         let mut best = None::<&Entry>;
         let mut seen = 0;
         let mut own = 0;
         let mut looked_at = 0;
         for _ in 0..self.groups.len() {
             *cursor = (*cursor + 1) % self.groups.len();
-            let entries = &self.groups[*cursor].entries;
-            for entry in entries.iter().filter(may_go) {
+            let group = &self.groups[*cursor];
+            for (sampled, entry) in sample(group, policy, stamp).enumerate() {
+                if seen > 0 && sampled >= LOOKED_AT_MAX {
+                    break;
+                }
+                if !may_go(entry) {
+                    continue;
+                }
                 seen += 1;
                 if best.is_none_or(|best| urgency(entry) > urgency(best)) && is_own(entry) {
                     best = Some(entry);
                 }
                 own += usize::from(best.is_some());
             }
-            looked_at += entries.len();
+            looked_at += group.entries.len();
             if own >= SAMPLE || seen == candidates || seen > 0 && looked_at >= LOOKED_AT_MAX {
                 break;
             }
         }
         best.map_or(Victim::OfOthers, Victim::Found)
     }
+}
+
+/// The entries of a group among which a policy chooses. Neighbours have about the same age, so the sections are shuffled.
+fn sample(group: &Group, policy: Eviction, seed: u32) -> impl Iterator<Item = &Entry> {
+    let count = group.sections().len() as u64;
+    let shuffled = (0..count).map(move |step| ((u64::from(seed) + step) * STRIDE % count) as usize);
+    let may_expire = |summary: &Section| summary.has_lapsed || summary.next_expiry != NEVER;
+    shuffled
+        .filter(move |section| policy == Eviction::AllKeysLru || group.summary(*section).is_none_or(may_expire))
+        .flat_map(|section| group.entries_of(section))
 }
 
 /// How long the tombstone of an evicted value is kept while tombstones take much memory. It reaches the copies far sooner.

@@ -217,7 +217,6 @@ impl Entries {
         if entry.collection().is_none() {
             self.keep_open(group, at, Collection::decode(entry.content.value())?);
         }
-        let due = self.groups[group].next_expiry;
         let expires = edited.expires.unwrap_or(NEVER);
         let entry = &mut self.groups[group].entries[at];
         let bytes_before = entry.bytes();
@@ -244,8 +243,7 @@ impl Entries {
         self.expiring = self.expiring - usize::from(was_expiring) + usize::from(expires != NEVER);
         self.cached.count(group, &self.hasher, entry, 1);
         self.log.edit(entry, base, edited.edits);
-        self.groups[group].next_expiry = due.min(expires);
-        self.schedule(group, due);
+        self.note_change(group, at);
         self.trim_cache(edited.key_hash, edited.key);
         Some(())
     }

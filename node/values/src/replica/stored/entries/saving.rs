@@ -1,5 +1,6 @@
 //! How entries get into the log, and out of what was read from files.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use swimring_membership::Instant;
@@ -8,11 +9,31 @@ use swimring_ring::KeyHash;
 use super::content::Content;
 use super::group::Group;
 use super::{Change, Entries, Entry, KeyValue};
+use crate::replica::stored::encoding::bytes_of;
 
 impl Entries {
     /// Adds the entries of a group to the log, by their key hashes.
     pub(crate) fn log_group(&mut self, group: usize, is_meant: impl Fn(KeyHash) -> bool) {
         for entry in self.groups[group].entries.iter().filter(|entry| is_meant(entry.key_hash)) {
+            self.log.put(entry);
+        }
+    }
+
+    /// The positions of about so many `bytes` of a group, which end before a position or with the group.
+    pub(crate) fn piece_before(&self, group: usize, end: Option<usize>, mut bytes: usize) -> Range<usize> {
+        let entries = self.group(group);
+        let end = end.map_or(entries.len(), |end| end.min(entries.len()));
+        let mut start = end;
+        while start > 0 && bytes > 0 {
+            start -= 1;
+            bytes = bytes.saturating_sub(bytes_of(&entries[start]));
+        }
+        start..end
+    }
+
+    /// Adds the entries at these positions of a group to the log.
+    pub(crate) fn log_piece(&mut self, group: usize, positions: Range<usize>) {
+        for entry in &self.groups[group].entries[positions] {
             self.log.put(entry);
         }
     }

@@ -1,0 +1,155 @@
+//! Adds all entries to the log, in pieces, while they are being written.
+//!
+//! After a crash, the pieces are replayed on top of the earlier files. They only repeat what those have, so a group can
+//! end anywhere. That does not hold after a gap in the log: a group then replaces its earlier state in one block.
+
+use crate::replica::stored::entries::Entries;
+use crate::replica::stored::log::Log;
+use crate::replica::stored::positions::{PositionNote, Positions, Replacement};
+
+/// About how many bytes a rewrite adds to the log while it holds the store.
+pub(super) const PIECE_BYTES: usize = 128 << 10;
+
+/// How far a rewrite is.
+#[derive(Copy, Clone, Debug, Default)]
+pub(super) struct Rewrite {
+    /// All groups before this one are logged.
+    pub(super) group: usize,
+    /// If that group is begun: its entries from this position on are logged. Entries only move to lower positions.
+    logged_from: Option<usize>,
+}
+
+impl Rewrite {
+    pub(super) fn log_piece(&mut self, entries: &mut Entries, positions: Option<&Positions>) {
+        let group = self.group;
+        let bytes = if entries.log.has_gap { usize::MAX } else { PIECE_BYTES };
+        let piece = entries.piece_before(group, self.logged_from, bytes);
+        let is_last = piece.start == 0;
+        let log = &mut entries.log;
+        log.mended_groups = log.mended_groups.max(group as u64 + 1);
+        if let Some(positions) = positions {
+            log.end_step();
+            match self.logged_from {
+                None if is_last => replace_group(log, positions, group as u16),
+                None => repeat_positions(log, positions, group as u16),
+                Some(_) => {}
+            }
+        }
+        self.logged_from = (!is_last).then_some(piece.start);
+        self.group += usize::from(is_last);
+        entries.log_piece(group, piece);
+    }
+}
+
+/// A replay of this note removes the entries of the group.
+fn replace_group(log: &mut Log, positions: &Positions, group: u16) {
+    log.note(group, || PositionNote::Group(positions.scheme, group, positions.group(group).to_vec()));
+}
+
+/// A replay of these notes keeps the entries of the group.
+fn repeat_positions(log: &mut Log, positions: &Positions, group: u16) {
+    for bundle in positions.group(group) {
+        let arcs = bundle.arcs.clone();
+        let replacement = Replacement { group, kept: arcs.clone(), arcs, position: Some(bundle.position) };
+        log.note(group, || PositionNote::Replaced(positions.scheme, replacement));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+    use std::time::Duration;
+
+    use swimring_membership::Instant;
+    use swimring_ring::KeyHash;
+
+    use super::*;
+    use crate::replica::saving::reading::Reader;
+    use crate::replica::stored::arcs::{Arcs, Division};
+    use crate::replica::stored::entries::{Change, KeyValue};
+    use crate::replica::stored::positions::{Position, Scheme};
+
+    const TAG: KeyHash = KeyHash(7);
+
+    fn reader() -> Reader {
+        Reader::new(Instant::ORIGIN, Duration::ZERO, 1, KeyValue::new)
+    }
+
+    fn write(entries: &mut Entries, positions: &mut Positions, key: u8) {
+        let arc = positions.arc_of(TAG);
+        let position = &mut positions.bundle_mut(arc).unwrap().position;
+        position.count += 1;
+        let version = position.count;
+        let content = KeyValue::new(&[key], &[0; 10_000]);
+        let expires = Some(Instant::from_millis(1));
+        entries.replace(Change { place: TAG, content, version, expires, writes: 1, copies: 1, is_deleted: false });
+        entries.log.note(0, || PositionNote::Written(arc, version));
+    }
+
+    /// A megabyte under one tag, and the files that have it.
+    fn saved_tag() -> (Entries, Positions, Reader) {
+        let mut entries = reader().entries;
+        entries.log.changes_max = usize::MAX;
+        entries.log.has_positions = true;
+        entries.log.begin(0);
+        let mut positions = Positions::new(Scheme { era: 1, division: Division(20) });
+        positions.set(0, &Arcs::from_iter([0]), Some(Position { stamp: 1, count: 0 }));
+        replace_group(&mut entries.log, &positions, 0);
+        for key in 0..100 {
+            write(&mut entries, &mut positions, key);
+        }
+        let mut files = reader();
+        files.read_records(&entries.log.take().bytes).unwrap();
+        (entries, positions, files)
+    }
+
+    #[track_caller]
+    fn assert_current(files: &Reader, entries: &Entries, positions: &Positions) {
+        let versions = |entries: &Entries| {
+            BTreeMap::from_iter(entries.group(0).iter().map(|entry| (entry.content().key()[0], entry.version())))
+        };
+        assert_eq!(versions(&files.entries), versions(entries));
+        assert_eq!(files.positions.as_ref().unwrap().group(0), positions.group(0));
+    }
+
+    #[test]
+    fn a_large_tag_is_rewritten_in_pieces_and_a_crash_after_any_loses_nothing() {
+        let (mut entries, mut positions, mut all_files) = saved_tag();
+        let mut new_files = reader();
+        let mut rewrite = Rewrite::default();
+        let mut turn = 0;
+        while rewrite.group == 0 {
+            rewrite.log_piece(&mut entries, Some(&positions));
+            assert!(entries.log.len() < 2 * PIECE_BYTES);
+            turn += 1;
+            entries.retain(0, |entry| entry.content().key()[0] % 40 != turn);
+            write(&mut entries, &mut positions, 15 * turn);
+            let records = entries.log.take().bytes;
+            new_files.read_records(&records).unwrap();
+            all_files.read_records(&records).unwrap();
+            assert_current(&all_files, &entries, &positions);
+        }
+        assert_current(&new_files, &entries, &positions);
+    }
+
+    #[test]
+    fn after_a_gap_a_group_replaces_its_earlier_state_at_once() {
+        let (mut entries, mut positions, mut files) = saved_tag();
+        entries.log.abandon();
+        write(&mut entries, &mut positions, 0);
+        entries.log.begin(0);
+        Rewrite::default().log_piece(&mut entries, Some(&positions));
+        files.read_records(&entries.log.take().bytes).unwrap();
+        assert_current(&files, &entries, &positions);
+    }
+
+    #[test]
+    fn expiries_at_a_node_without_keys_need_no_rewrite() {
+        let (mut entries, positions, mut files) = saved_tag();
+        entries.log.omits_removals = true;
+        while entries.sweep_next(Instant::from_millis(1), |entry| entry.version() > 50) {}
+        assert!(!entries.log.has_omitted);
+        files.read_records(&entries.log.take().bytes).unwrap();
+        assert_current(&files, &entries, &positions);
+    }
+}
