@@ -161,6 +161,15 @@ groups:
           summary: "{{ $labels.instance }} has almost no room for more values. A full node refuses writes."
           runbook: "Add a node, or raise `--max-memory` or `--max-entries`. `swimring data` shows both."
 
+      # The ratio is also high while a member is away, so the alert waits longer than a restart takes.
+      - alert: SwimringNoReserve
+        expr: max by (job) (swimring_failover_fill_ratio) > 1
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "The values of {{ $labels.job }} would not fit without its largest member. New keys would be refused during a restart or after a crash."
+          runbook: "Add a node, or raise `--max-memory` or `--max-entries`. `swimring status` names the members that would be full."
+
       - alert: SwimringFilesSetAside
         expr: swimring_set_aside_bytes > 0
         labels: { severity: warning }

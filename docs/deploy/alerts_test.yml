@@ -132,6 +132,19 @@ tests:
           - { labels: '{alertname="SwimringCopiesMissing", instance="b"}', value: 1 }
           - { labels: '{alertname="SwimringStoreFull", instance="b"}', value: 1 }
 
+  - name: stores without room for a restart raise one alert, and a restart or a cache raises none
+    interval: 1m
+    input_series:
+      - { series: 'swimring_failover_fill_ratio{job="full", instance="a"}', values: "1.125x20" }
+      - { series: 'swimring_failover_fill_ratio{job="full", instance="b"}', values: "1.125x20" }
+      - { series: 'swimring_failover_fill_ratio{job="restarting", instance="c"}', values: "0.8x10 1.2x10" }
+      - { series: 'swimring_failover_fill_ratio{job="cache", instance="d"}', values: "0x20" }
+    promql_expr_test:
+      - expr: 'count by (alertname, job) (ALERTS{alertstate="firing"})'
+        eval_time: 19m
+        exp_samples:
+          - { labels: '{alertname="SwimringNoReserve", job="full"}', value: 1 }
+
   - name: a command of a Redis client that is missing
     interval: 1m
     input_series:

@@ -90,6 +90,14 @@ impl Swimring {
         self.host.work().finish().await;
     }
 
+    /// Replicates this node's values to its successors, gives up its keys, and waits until other members have the values, for as
+    /// long as data moves. [`leave`](Self::leave) does this too; call it before that if the values may take longer than the grace period.
+    ///
+    /// Returns false if progress has stopped while values were left. It does nothing at the only member, or at one without values.
+    pub async fn hand_over(&self) -> bool {
+        self.values.hand_over().await
+    }
+
     /// Leaves the cluster without failing calls: stops its work, gives up the keys, finishes the calls in flight, tells the other
     /// members, and closes.
     ///

@@ -27,6 +27,7 @@ mod members;
 mod memory;
 mod network;
 mod reasons;
+mod rebalancing;
 mod releases;
 mod restart;
 mod slow_disks;
@@ -119,6 +120,7 @@ impl Survey {
         found.extend(self.lack_of_reserve());
         found.extend(self.presets());
         found.extend(self.draining());
+        found.extend(self.prefilling_members());
         found.extend(self.moving_values());
         found.extend(self.members_without_rule());
         found.extend(self.epochs_off());

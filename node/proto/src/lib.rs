@@ -55,7 +55,11 @@ pub mod publishing;
 #[doc(hidden)]
 pub mod reach;
 #[doc(hidden)]
+pub mod rebalancing;
+#[doc(hidden)]
 pub mod report;
+#[doc(hidden)]
+pub mod reserve;
 #[doc(hidden)]
 pub mod response_times;
 #[doc(hidden)]

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use swimring_membership::Impairment;
 
 use crate::majority::RefusedVoters;
+use crate::rebalancing::Rebalancing;
 use crate::report::Report;
 
 /// The report of one member. A new field needs a default, for the releases that lack it.
@@ -39,6 +40,9 @@ pub struct MemberReport {
     /// How many other members keep a copy of its values. `None`: it has no store, or runs 0.1.4 or earlier.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub copies: Option<u8>,
+    /// `None`: its store is at rest, or it runs 0.1.4 or earlier.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rebalancing: Option<Rebalancing>,
     /// The lost members, and the addresses of silent seeds, that may have values which no present one has. Empty: its store has no gap.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub gap_members: Vec<String>,

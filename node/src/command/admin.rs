@@ -2,7 +2,6 @@
 
 use std::io::{Read, Write};
 use std::process::ExitCode;
-use std::time::Duration;
 
 use anyhow::Context;
 use hyper::body::Bytes;
@@ -17,10 +16,8 @@ use swimring_runtime::options::numbers::readable;
 use swimring_runtime::options::text_file;
 
 use super::client::{self, FullResponse};
+use super::leaving::leave_and_wait;
 use super::{AdminArgs, Failure, INTERNAL_ERROR, PROBLEM_FOUND, REFUSED, WRONG_USAGE, maps, record_output_error};
-
-/// How long a node may take to leave: `--linger` alone may take an hour.
-const LEAVE_TIMEOUT: Duration = Duration::from_secs(3_660);
 
 /// A request to the admin endpoint.
 pub(super) enum Request {
@@ -119,19 +116,14 @@ async fn ask(
         Request::GiveUp => (Method::POST, "/data/give-up".to_owned()),
         Request::ResetMajority => (Method::POST, "/majority/reset".to_owned()),
         Request::Keys => return ask_for_keys(admin, token).await,
-        Request::Leave { wait } => (Method::POST, format!("/leave?wait={wait}")),
+        Request::Leave { wait: true } => return leave_and_wait(admin, token).await,
+        Request::Leave { wait: false } => (Method::POST, "/leave?wait=false".to_owned()),
     };
     if let Request::Put { ttl_s: Some(seconds), .. } = request {
         let put = hyper::Request::builder().method(method).uri(path).header("x-ttl-s", *seconds);
         return client::send_request(admin, token, put, body, client::TIMEOUT).await;
     }
-    let mut timeout = client::TIMEOUT;
-    if matches!(request, Request::Leave { wait: true }) {
-        // Check first that the node answers: the wait for it to leave takes up to an hour.
-        client::ask(admin, token, Method::GET, "/health", Bytes::new(), timeout).await?;
-        timeout = LEAVE_TIMEOUT;
-    }
-    client::ask(admin, token, method, &path, body, timeout).await
+    client::ask(admin, token, method, &path, body, client::TIMEOUT).await
 }
 
 /// Fetches all pages of a node's keys, and joins them into one response.

@@ -198,13 +198,16 @@ impl Endpoint {
             }
             tokio::time::sleep(FOLLOW_EVERY).await;
         };
+        // A lack of reserve blocks no restart, because higher limits need one.
+        let warnings = problems.iter().filter(|problem| problem.kind == "no_reserve");
+        let warnings = Vec::from_iter(warnings.map(|problem| &problem.text));
         if self.json {
-            outln!("{}", serde_json::json!({ "may_restart": reasons.is_empty(), "reasons": reasons }));
+            let may_restart = reasons.is_empty();
+            outln!("{}", serde_json::json!({ "may_restart": may_restart, "reasons": reasons, "warnings": warnings }));
         } else {
             show_restart_blockers(&reasons);
-            // It blocks no restart, because higher limits need one.
-            if let Some(problem) = problems.iter().find(|problem| problem.kind == "no_reserve") {
-                outln!("warning: {}", plain(&problem.text));
+            for warning in warnings {
+                outln!("warning: {}", plain(warning));
             }
         }
         Ok(if reasons.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(PROBLEM_FOUND) })

@@ -29,6 +29,7 @@ mod discarding;
 mod effects;
 mod environment;
 mod jobs;
+mod leaving;
 mod local_node;
 mod maps;
 mod node;

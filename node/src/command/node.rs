@@ -14,22 +14,22 @@ mod supervisor;
 mod traces;
 mod validation;
 
+use std::convert::Infallible;
 use std::io::{ErrorKind, IsTerminal};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ::metrics::counter;
 use anyhow::Context;
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder};
 use swimring::front::Front;
-use swimring::membership::State;
 use swimring::server::admin::Render;
 use swimring::server::kv::{self, Store};
 use swimring::server::readiness::Departure;
 use swimring::system::{OperatingSystem, System};
-use swimring::{Builder, Member, StartError, Swimring, metrics};
+use swimring::{Builder, StartError, Swimring, metrics};
 use swimring_runtime::host::HostSettings;
 use swimring_runtime::options::variables::UnusedVariable;
 use swimring_runtime::options::{advertise, alone};
@@ -56,8 +56,6 @@ const GRACE: Duration = Duration::from_secs(5);
 /// How long the last node waits for a successor: so many times `--linger`, and at most the usual time that a new pod needs.
 const SUCCESSOR_WAIT_LINGERS: u32 = 3;
 const SUCCESSOR_WAIT_MAX: Duration = Duration::from_secs(30);
-/// How often a leaving node checks whether other nodes have its values.
-const HAND_OVER_POLL_EVERY: Duration = Duration::from_millis(20);
 /// How often a leaving node logs how many values are left.
 const REPORT_EVERY: Duration = Duration::from_secs(2);
 /// How often the node checks whether it still has a terminal.
@@ -255,14 +253,18 @@ async fn wait_for_failure(node: &Swimring) -> Failure {
 async fn leave(running: &RunningNode, args: &NodeArgs) -> Result<(), Failure> {
     let RunningNode { node, store, departure, servers } = running;
     departure.begun.cancel();
-    tokio::select! {
+    let handing_over = async {
+        linger(running, args).await;
+        node.hand_over().await
+    };
+    let is_handed_over = tokio::select! {
         failure = wait_for_failure(node) => {
             node.close().await;
             return Err(failure);
         }
-        () = linger(running, args) => {}
-    }
-    let is_handed_over = hand_over(node, store).await;
+        is_handed_over = handing_over => is_handed_over,
+        never = report_progress(store) => match never {},
+    };
     if !servers.close(GRACE).await {
         tracing::warn!("some clients have not taken their answers in time");
     }
@@ -315,40 +317,15 @@ async fn stop_work(node: &Swimring, drain: Duration) {
     }
 }
 
-/// Gives up the keys, and waits until other nodes have the values. That may take a while, as long as there is progress. Returns false
-/// if they have not taken all.
-async fn hand_over(node: &Swimring, store: &Store) -> bool {
-    let view = node.view();
-    let is_other = |member: &Member| member.record.id() != view.me().node && member.state != State::Left;
-    // The only node of a cluster keeps its keys, because clients still ask for them.
-    if store.is_empty() || !view.members().any(is_other) {
-        return true;
+/// Tells the log and the supervisor how far the hand-over is.
+async fn report_progress(store: &Store) -> Infallible {
+    loop {
+        tokio::time::sleep(REPORT_EVERY).await;
+        if let Some(progress) = store.rebalancing() {
+            tracing::info!(left = store.leftovers(), %progress, "handing values over to other nodes");
+            supervisor::report_hand_over(progress);
+        }
     }
-    node.cordon(true).await;
-    let mut left = usize::MAX;
-    let mut last_progress = Instant::now();
-    let mut reported = last_progress;
-    while last_progress.elapsed() < GRACE {
-        let leftovers = store.leftovers();
-        if leftovers == 0 {
-            return true;
-        }
-        // Each epoch counts anew.
-        if leftovers < left || leftovers > left && store.follows_epochs() {
-            left = leftovers;
-            last_progress = Instant::now();
-        }
-        if reported.elapsed() > REPORT_EVERY {
-            tracing::info!(left, "handing values over to other nodes");
-            reported = Instant::now();
-        }
-        tokio::time::sleep(HAND_OVER_POLL_EVERY).await;
-    }
-    tracing::warn!(
-        left,
-        "no other node has taken these values over: they are lost unless others have copies, or they are saved"
-    );
-    false
 }
 
 /// The upper bounds of the buckets in the histogram of call latencies.

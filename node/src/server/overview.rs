@@ -18,6 +18,7 @@ use axum::{Json, Router};
 use serde::{Deserialize, Serialize};
 use swimring_proto::diagnosis::{Problem, Survey, ViewGroup};
 use swimring_proto::member_report::MemberReport;
+use swimring_proto::rebalancing::Rebalancing;
 use swimring_ring::Arc as RingArc;
 use swimring_runtime::host::timestamp;
 use swimring_runtime::losses::LostMember;
@@ -36,7 +37,7 @@ const CACHED_FOR: Duration = Duration::from_secs(1);
 /// Most parts into which the ring is divided for a picture.
 const SLICES_MAX: u32 = 4_096;
 
-/// The answer to `/cluster`. Its fields are those of [`Overview`], with the whole report of each member.
+/// The answer to `/cluster`. Its fields are those of [`Overview`], with the whole report of each member and the progress of a rebalancing.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[doc(hidden)]
 #[non_exhaustive]
@@ -49,6 +50,8 @@ pub struct Status {
     pub summary: String,
     pub problems: Vec<Problem>,
     pub restart_blockers: Vec<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rebalancing: Option<Rebalancing>,
     pub members: Vec<MemberStatus>,
     pub views: Vec<ViewGroup>,
     pub lost: Vec<LostMember>,
@@ -129,6 +132,7 @@ impl Overviews {
         let problems = survey.problems();
         let summary = survey.summary(&problems);
         let restart_blockers = survey.restart_blockers();
+        let rebalancing = survey.rebalancing();
         let view = format!("{:032x}", node.view().digest());
         let views = survey.views;
         let mut reports: BTreeMap<String, _> =
@@ -145,6 +149,7 @@ impl Overviews {
             summary,
             problems,
             restart_blockers,
+            rebalancing,
             members: members.collect(),
             views,
             lost: node.lost_members(),

@@ -23,6 +23,27 @@ fn a_write_that_needs_a_copy_does_not_succeed_because_the_node_for_it_was_remove
     });
 }
 
+#[test]
+fn a_hand_over_gives_up_while_nothing_moves_and_loses_nothing_once_it_has_succeeded() {
+    crate::seeds([0]).run(async |sim| {
+        let nodes = sim.start(2, app).await;
+        let key = key_of(&sim, 1);
+        let map: Map<str, u64> = nodes[0].map("single").copies(Copies::None);
+        map.put(&key, &1).await.unwrap();
+        let hand_over = || {
+            let node = sim.node(1);
+            sim.spawn_on(1, async move { node.hand_over().await })
+        };
+        sim.cut(0, 1);
+        assert!(!hand_over().await.unwrap());
+        sim.heal();
+        sim.eventually("n0 has taken the value", async || hand_over().await.unwrap()).await;
+        sim.kill(1).await;
+        sim.settled().await;
+        assert_eq!(map.get(&key).await, Ok(Some(1)));
+    });
+}
+
 const KEYS: usize = 60;
 const CLIENTS: usize = 4;
 

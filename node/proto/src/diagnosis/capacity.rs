@@ -1,12 +1,12 @@
 //! Whether the values would fit into one member less, as they must during a rollout or after a crash.
 
 use super::{Problem, Severity, Survey, SurveyedMember, names, problem};
-use crate::report::DataCounts;
+use crate::reserve::fill_without_largest;
 
 impl Survey {
     pub(super) fn lack_of_reserve(&self) -> Option<Problem> {
         // Values that move are counted twice.
-        if self.data().any(|data| data.offering > 0) {
+        if self.data().any(|data| data.offering > 0) || self.members.iter().any(SurveyedMember::prefills) {
             return None;
         }
         let all = self.members.iter().filter_map(|member| Some((&member.name, self.fill_with_one_less(member)?)));
@@ -22,19 +22,10 @@ impl Survey {
 
     /// The fraction of its limits that a member would hold without the largest other one. `None` if it would get no more values.
     fn fill_with_one_less(&self, member: &SurveyedMember) -> Option<f64> {
-        let data = member.report.basics.as_ref()?.data.as_ref().filter(|data| !data.evicts)?;
-        let replicas = usize::from(member.report.copies?) + 1;
+        let data = member.report.basics.as_ref()?.data.as_ref()?;
         let others = self.members.iter().filter(|other| other.name != member.name && other.share > 0.0);
-        if member.share == 0.0 || others.clone().count() < replicas {
-            return None;
-        }
-        let largest_share = others.map(|other| other.share).fold(0.0, f64::max);
-        let fill = |held: fn(&DataCounts) -> usize, limit: usize| {
-            let grown = held(data) as f64 / (1.0 - largest_share);
-            let all_values = self.data().map(|data| held(data) as f64).sum::<f64>() / replicas as f64;
-            if limit == 0 { 0.0 } else { grown.min(all_values) / limit as f64 }
-        };
-        Some(fill(|data| data.entries, data.entries_max).max(fill(|data| data.bytes, data.bytes_max)))
+        let shares = Vec::from_iter(others.map(|other| other.share));
+        fill_without_largest(data, member.report.copies?, member.share, &shares)
     }
 }
 
@@ -42,6 +33,7 @@ impl Survey {
 mod tests {
     use super::*;
     use crate::diagnosis::tests::healthy;
+    use crate::report::DataCounts;
 
     /// Three members that have room for 100 entries each.
     fn holding(entries: usize, copies: u8, evicts: bool) -> Survey {

@@ -74,6 +74,7 @@ impl Survey {
 
     pub(super) fn slow_starts(&self) -> Vec<Problem> {
         let slow = self.members.iter().filter_map(|member| match member.diagnosis() {
+            _ if member.prefills_with_progress() => None,
             Diagnosis::IfItLasts(wording) if member.uptime_s() > JOINS_WITHIN_S => Some(member.problem(wording)),
             _ => None,
         });

@@ -45,6 +45,7 @@ impl Survey {
         match member.phase {
             Phase::Joining if member.answered && !is_explained => Some("is still joining"),
             Phase::Draining if member.answered => Some("is cordoned or leaving"),
+            Phase::Ready if member.prefills() => Some("is about to leave"),
             _ => None,
         }
     }

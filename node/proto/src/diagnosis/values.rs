@@ -91,16 +91,6 @@ impl Survey {
         found
     }
 
-    pub(super) fn moving_values(&self) -> Vec<Problem> {
-        let moving = self.basics().filter(|(_, report)| report.data.as_ref().is_some_and(|data| data.pending() > 0));
-        let moving: Vec<&str> = moving.map(|(name, _)| name).collect();
-        if moving.is_empty() {
-            return Vec::new();
-        }
-        let text = format!("values move, or get their copies, at {}", names(&moving));
-        vec![problem(Severity::Note, "moving", &moving, text, "wait before you restart another member")]
-    }
-
     pub(super) fn full_stores(&self) -> Vec<Problem> {
         let found = self.basics().filter_map(|(name, report)| {
             let data = report.data.as_ref().filter(|data| !data.evicts)?;

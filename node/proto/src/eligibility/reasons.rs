@@ -255,11 +255,11 @@ reasons! {
         code: "preparing",
         effect: Effect::WithholdsKeys,
         forwards_calls: true,
-        text: "this node still builds its ring, and connects to the other members",
+        text: "this node still builds its ring, connects to the other members, or fetches its values",
         diagnosis: Diagnosis::IfItLasts(Wording {
             kind: "joining",
-            predicate: "takes no keys yet: it still builds its ring, and connects to the other members",
-            advice: "wait, and check whether its machine lacks CPU time",
+            predicate: "takes no keys yet: it still builds its ring, connects to the other members, or fetches its values",
+            advice: "no values arrive there just now. If that lasts, check its network, its disk and its CPU time",
         }),
     }
     Unconfirmed {

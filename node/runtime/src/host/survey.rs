@@ -8,6 +8,7 @@ use swimring_membership::NodeId;
 use swimring_proto::diagnosis::{Death, Survey};
 use swimring_proto::losses::Lost;
 use swimring_proto::member_report::MemberReport;
+use swimring_proto::rebalancing::Rebalancing;
 use swimring_proto::report::{Entry, KeyReport, Question, Report, SERVICE};
 use swimring_proto::survey::{self, Answers, Round};
 
@@ -88,6 +89,12 @@ impl Host {
             survey.expected = expected.max(survey.members.len());
         }
         survey
+    }
+
+    /// The progress of the other members that answer in time. `None`: they are at rest.
+    pub async fn ask_about_rebalancing(&self) -> Option<Rebalancing> {
+        let answers = self.ask_all(&Question::default()).await.answers;
+        Rebalancing::of_all(answers.values().filter_map(|report| report.rebalancing))
     }
 
     /// Whether this node can no longer ask others, because it leaves or has ended.

@@ -385,6 +385,12 @@ pub fn observe_write_time(directory: &'static str, time: Duration) {
     gauge!(DISK_WRITE_SECONDS, "directory" => directory).set(time.as_secs_f64());
 }
 
+/// Notes how many bytes the store has moved, and how full it would be without the largest other member.
+pub fn observe_rebalancing(moved_bytes: u64, failover_fill: f64) {
+    counter!(REBALANCED_BYTES).absolute(moved_bytes);
+    gauge!(FAILOVER_FILL).set(failover_fill);
+}
+
 /// Updates the gauges of the key-value store.
 pub fn observe_store(counts: &DataCounts, gap_members: usize) {
     gauge!(GAP_MEMBERS).set(gap_members as f64);

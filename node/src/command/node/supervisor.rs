@@ -5,9 +5,12 @@ use std::time::Duration;
 use sd_notify::NotifyState;
 use swimring::Swimring;
 use swimring::server::readiness::{Departure, HealthReport};
+use swimring_proto::rebalancing::Rebalancing;
 
 /// How often to check whether the node is ready.
 const POLL_EVERY: Duration = Duration::from_millis(200);
+/// The time that a leaving node asks for with each report, in microseconds. It covers the steps after the hand-over.
+const STOP_EXTENSION_US: u32 = 60_000_000;
 
 /// Reports until the node leaves.
 pub(super) async fn report(node: Swimring, departure: Departure) {
@@ -33,6 +36,12 @@ pub(super) async fn report(node: Swimring, departure: Departure) {
         }
     }
     notify(&[NotifyState::Stopping, NotifyState::Status("hands over its keys and values")]);
+}
+
+/// Keeps systemd from killing the node at `TimeoutStopSec`. The node gives up by itself when progress stops.
+pub(super) fn report_hand_over(progress: Rebalancing) {
+    let status = format!("hands over its values: {progress}");
+    notify(&[NotifyState::Status(&status), NotifyState::ExtendTimeoutUsec(STOP_EXTENSION_US)]);
 }
 
 fn is_ready_now(node: &Swimring, departure: &Departure) -> bool {

@@ -105,6 +105,11 @@ table! {
     ENTRIES_LIMIT: Gauge = "swimring_entries_limit";
     /// Most bytes of keys and values that this node keeps.
     ENTRY_BYTES_LIMIT: Gauge = "swimring_entry_bytes_limit" in Bytes;
+    /// How full this store would be without the largest other member. Above 1, it would refuse new values. 0 if it evicts,
+    /// or would get no more values.
+    FAILOVER_FILL: Gauge = "swimring_failover_fill_ratio", hidden;
+    /// Bytes of values that this node has sent, received or compared for rebalancing.
+    REBALANCED_BYTES: Counter = "swimring_rebalanced_bytes_total" in Bytes, hidden;
     /// Values that this node has evicted to make room.
     EVICTED: Counter = "swimring_entries_evicted_total";
     /// Bytes of the files in which this node saves its values.

@@ -1,0 +1,88 @@
+//! The members whose values move, and how far they are.
+
+use swimring_membership::Phase;
+
+use super::{Problem, Severity, Survey, SurveyedMember, names, problem};
+use crate::rebalancing::Rebalancing;
+
+const ADVICE: &str = "wait before you restart another member";
+
+impl SurveyedMember {
+    fn prefill(&self) -> Option<Rebalancing> {
+        self.report.rebalancing.filter(|progress| progress.prefills)
+    }
+
+    pub(super) fn prefills(&self) -> bool {
+        self.prefill().is_some()
+    }
+
+    pub(super) fn prefills_with_progress(&self) -> bool {
+        self.prefill().is_some_and(|progress| progress.is_flowing())
+    }
+}
+
+impl Survey {
+    /// The progress of the whole cluster. `None`: no member reports any.
+    pub fn rebalancing(&self) -> Option<Rebalancing> {
+        Rebalancing::of_all(self.reports().filter_map(|(_, report)| report.rebalancing))
+    }
+
+    pub(super) fn prefilling_members(&self) -> Vec<Problem> {
+        let notes = self.members.iter().filter_map(|member| {
+            let activity = match member.phase {
+                Phase::Joining => "fetches its values before it takes keys",
+                _ => "replicates its values before it leaves",
+            };
+            let text = format!("{} {activity}: {}", member.name, member.prefill()?);
+            Some(problem(Severity::Note, "prefilling", [&member.name], text, ADVICE))
+        });
+        notes.collect()
+    }
+
+    pub(super) fn moving_values(&self) -> Option<Problem> {
+        let moving = self.basics().filter(|(_, report)| report.data.as_ref().is_some_and(|data| data.pending() > 0));
+        let moving: Vec<&str> = moving.map(|(name, _)| name).collect();
+        if moving.is_empty() {
+            return None;
+        }
+        let progress = self.rebalancing().filter(|progress| !progress.prefills);
+        let progress = progress.map(|progress| format!(": {progress}")).unwrap_or_default();
+        let text = format!("values move, or get their copies, at {}{progress}", names(&moving));
+        Some(problem(Severity::Note, "moving", &moving, text, ADVICE))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::diagnosis::tests::healthy;
+    use crate::eligibility::Reason;
+
+    fn prefilling(phase: Phase, idle_s: u64) -> Survey {
+        let mut survey = healthy();
+        let member = &mut survey.members[0];
+        member.phase = phase;
+        member.report.reason = (phase == Phase::Joining).then(|| Reason::Preparing.code().into());
+        member.report.rebalancing =
+            Some(Rebalancing { prefills: true, done: 1, left: 3, remaining_s: Some(90), idle_s: Some(idle_s) });
+        survey
+    }
+
+    #[test]
+    fn a_prefill_is_a_note_with_its_progress_and_blocks_a_restart() {
+        for phase in [Phase::Joining, Phase::Ready] {
+            let survey = prefilling(phase, 0);
+            let problems = survey.problems();
+            let [note] = &*problems else { panic!("{problems:?}") };
+            assert_eq!((note.severity, &*note.kind), (Severity::Note, "prefilling"));
+            assert!(note.text.contains("25 %") && note.text.contains("90 s"), "{}", note.text);
+            assert_eq!(survey.restart_blockers().len(), 1);
+        }
+    }
+
+    #[test]
+    fn a_joiner_whose_prefill_has_stalled_is_an_error() {
+        let worst = prefilling(Phase::Joining, 60).problems().remove(0);
+        assert_eq!((worst.severity, &*worst.kind), (Severity::Error, "joining"));
+    }
+}

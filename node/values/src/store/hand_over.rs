@@ -1,0 +1,64 @@
+//! Gives a leaving node's values to the other members. [`Patience`] decides for how long the node waits.
+
+use std::time::Duration;
+
+use swimring_membership::State;
+use swimring_proto::rebalancing::Patience;
+use swimring_proto::view::View;
+use swimring_runtime::host::Host;
+
+use super::Store;
+use crate::node::Values;
+
+/// How often the node checks whether other nodes have its values.
+const POLL_EVERY: Duration = Duration::from_millis(20);
+/// The pause between two questions to the other members.
+const ASK_EVERY: Duration = Duration::from_millis(500);
+
+impl Values {
+    /// Prefills the successors, gives up the keys, and waits until other nodes have the values. Returns false if progress has
+    /// stopped before that.
+    pub async fn hand_over(&self) -> bool {
+        let host = self.host();
+        let Some(store) = self.store() else { return true };
+        // The only node of a cluster keeps its keys, because clients still ask for them.
+        if store.is_empty() || is_only_member(&host.view()) {
+            return true;
+        }
+        host.prefill_successors().await;
+        host.cordon(true).await;
+        await_takeover(host, store).await
+    }
+}
+
+fn is_only_member(view: &View) -> bool {
+    view.members().all(|member| member.record.id() == view.me().node || member.state == State::Left)
+}
+
+async fn await_takeover(host: &Host, store: &Store) -> bool {
+    let clock = host.calls().clock();
+    let mut patience = Patience::new(clock.now());
+    let mut ask_at = clock.now();
+    loop {
+        let now = clock.now();
+        let left = store.leftovers();
+        if left == 0 {
+            return true;
+        }
+        patience.note_leftovers(now, left, store.follows_epochs());
+        patience.note_progress(now, store.rebalancing());
+        if patience.is_over(now) {
+            tracing::warn!(
+                left,
+                "no other node has taken these values over: they are lost unless others have copies, or they are saved"
+            );
+            return false;
+        }
+        if now >= ask_at && patience.should_ask_others(now) {
+            let progress = host.ask_about_rebalancing().await;
+            patience.note_progress(clock.now(), progress);
+            ask_at = clock.now() + ASK_EVERY;
+        }
+        clock.wait_until(now + POLL_EVERY).await;
+    }
+}
