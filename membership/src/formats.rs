@@ -38,6 +38,9 @@ impl Formats {
     pub const JOBS: Self = Self(1_024);
     /// Lineage: under epochs, the node's store exchanges what others have synced, and whose files the owners have done without.
     pub const LINEAGE: Self = Self(2_048);
+    /// Transfers: the node's store compares manifests, and lets other stores pull entries in pieces.
+    pub const TRANSFERS: Self = Self(4_096);
+
     /// All formats that this release understands.
     pub const OWN: Self = Self(
         Self::RELAYED_PACKETS.0
@@ -51,7 +54,8 @@ impl Formats {
             | Self::EPOCHS.0
             | Self::HIGH_FENCES.0
             | Self::JOBS.0
-            | Self::LINEAGE.0,
+            | Self::LINEAGE.0
+            | Self::TRANSFERS.0,
     );
 
     /// Whether all formats in `others` are among these.

@@ -6,7 +6,17 @@ use futures_util::future::BoxFuture;
 use swimring_proto::member_report::MemberReport;
 use swimring_proto::report::DataCounts;
 use swimring_proto::view::View;
-use swimring_ring::KeyHash;
+use swimring_ring::{KeyHash, RingMember};
+
+/// Which stores get their future values before a planned change.
+#[derive(Debug)]
+#[expect(clippy::exhaustive_enums, reason = "only the packages of Swimring use it")]
+pub enum Prefill {
+    /// This one, which joins the ring as that member.
+    Own(RingMember),
+    /// The other owners, because this node leaves.
+    Successors,
+}
 
 /// Keeps values for the keys of a node.
 pub trait Keeper: Send + Sync + std::fmt::Debug {
@@ -19,6 +29,9 @@ pub trait Keeper: Send + Sync + std::fmt::Debug {
 
     /// Whether a node that leaves has to wait until other members have taken over its values.
     fn has_leftovers(&self) -> bool;
+
+    /// Ends when the values are there, or when they do not move. The change is safe either way.
+    fn prefill(&self, prefill: Prefill) -> BoxFuture<'_, ()>;
 
     /// Starts no more effects, and waits for those that run. Called before a node that leaves gives up its keys.
     fn wind_down(&self) -> BoxFuture<'_, ()>;

@@ -34,6 +34,8 @@ const POLL_EVERY: Duration = Duration::from_millis(100);
 const COPIED_WITHIN: Duration = Duration::from_secs(2);
 /// How long a node that leaves may take.
 const GRACE: Duration = Duration::from_secs(30);
+/// A store with so many bytes may need longer than that over a slow link.
+const LARGE_STORE_BYTES: usize = 64 * 1_024;
 
 /// A simulated cluster. Its nodes are called `n0`, `n1` and so on, and are named by these numbers.
 ///
@@ -244,7 +246,8 @@ impl Sim {
         self.stage().observe();
     }
 
-    /// Lets a node leave the cluster, as a deploy does, and ends its process.
+    /// Lets a node leave the cluster, as a deploy does, and ends its process. With 64 KiB of values or more, it
+    /// [hands them over](Swimring::hand_over) before its grace period begins.
     ///
     /// # Panics
     /// If the node does not run.
@@ -257,7 +260,7 @@ impl Sim {
         let leaving = runtime.spawn(async move {
             match shutdown {
                 Some(shutdown) => _ = tokio::time::timeout(GRACE, shutdown(number, node)).await,
-                None => _ = node.leave(GRACE).await,
+                None => shut_down(&node).await,
             }
         });
         match leaving.await {
@@ -537,6 +540,15 @@ impl Sim {
             })
         })
     }
+}
+
+/// What a node does at SIGTERM, unless the test has its own handler.
+async fn shut_down(node: &Swimring) {
+    if node.values.store().is_some_and(|store| store.data().bytes >= LARGE_STORE_BYTES) {
+        // If values are left, `leave` goes on waiting for them.
+        node.hand_over().await;
+    }
+    node.leave(GRACE).await;
 }
 
 /// Whether a node stays without keys, because it cannot follow the epochs of its cluster.

@@ -40,6 +40,7 @@ mod sharing;
 mod silent_streams;
 mod speed;
 mod tokens;
+mod transfers;
 mod values;
 mod work;
 

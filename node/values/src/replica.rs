@@ -1,11 +1,11 @@
 //! The entries that a node keeps, and how they follow their keys from one owner to the next.
 //!
-//! A replica has five parts. Each owns its fields, and uses only those to its left:
+//! A replica has six parts. Each owns its fields, and uses only those to its left:
 //!
 //! ```text
-//! stored <- outages <- saving
-//!                   <- moving
-//!        <- epochs
+//! stored <- transfer <- outages <- saving
+//!                               <- moving
+//!                    <- epochs
 //! ```
 //!
 //! Only `Replica` knows them all. Its `Mode` is either `moving` or `epochs`, which copies and moves the entries.
@@ -52,11 +52,13 @@ mod holdings;
 mod mode;
 pub mod moving;
 mod outages;
+mod rebalancing;
 pub mod saving;
 pub mod stored;
 mod switching;
 #[cfg(test)]
 mod tests;
+pub(crate) mod transfer;
 mod writes;
 
 /// How a new value is kept: its expiry and its copies.
@@ -105,6 +107,12 @@ impl<W> Replica<W> {
     /// The entries.
     pub fn entries(&self) -> &Entries {
         &self.stored.entries
+    }
+
+    /// Indexes some entries of a large group for a scan. Returns whether more are left.
+    #[doc(hidden)]
+    pub fn rank_some(&mut self, group: usize) -> bool {
+        self.stored.entries.rank_some(group)
     }
 
     /// Drops the entries of other owners, in a store that cannot hand them over. With `all`, drops its own as well.

@@ -14,6 +14,7 @@ use swimring_forwarder::wire::Refusal;
 use swimring_forwarder::{Outcome, Why};
 use swimring_membership::Instant;
 use swimring_proto::epochs::StoreStatus;
+use swimring_proto::rebalancing::Estimator;
 use swimring_ring::KeyHash;
 use swimring_runtime::calls::retries::{Retries, is_refused_for_now};
 use swimring_runtime::calls::{CallOptions, Calls, Cork};
@@ -41,11 +42,14 @@ mod effects;
 mod files;
 mod following;
 pub(super) mod gaps;
+mod hand_over;
 pub(super) mod loading;
 mod locking;
 mod operations;
 #[doc(hidden)]
 pub mod options;
+mod prefill;
+mod rebalancing;
 mod reserving;
 mod saving;
 mod time_of_day;
@@ -144,6 +148,7 @@ struct Held {
     cork: Option<Cork>,
     /// What the voters were last told.
     status: StoreStatus,
+    estimator: Estimator,
 }
 
 impl Default for Store {

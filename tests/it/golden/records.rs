@@ -112,8 +112,12 @@ fn each_format_keeps_its_bit() {
         Formats::HIGH_FENCES,
         Formats::JOBS,
         Formats::LINEAGE,
+        Formats::TRANSFERS,
     ];
-    assert_eq!(codec::decode(&[1, 2, 4, 8, 16, 32, 64, 128, 251, 0, 1, 251, 0, 2, 251, 0, 4, 251, 0, 8]), Ok(formats));
+    assert_eq!(
+        codec::decode(&[1, 2, 4, 8, 16, 32, 64, 128, 251, 0, 1, 251, 0, 2, 251, 0, 4, 251, 0, 8, 251, 0, 16]),
+        Ok(formats)
+    );
 }
 
 #[test]

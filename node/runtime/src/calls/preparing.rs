@@ -1,18 +1,22 @@
-//! What a joining node does before it takes keys, so that calls for those keys wait neither for its ring nor for handshakes.
+//! What a joining node does before it takes keys, so that calls for those keys wait for no ring, handshake or value.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use swimring_membership::Phase;
+use swimring_membership::{Backoff, Phase};
 use swimring_proto::bursts::{self, PendingChanges};
-use swimring_proto::view::View;
+use swimring_proto::eligibility::Reason;
+use swimring_proto::view::{View, ring_member};
 
 use super::Calls;
+use crate::keeper::{Keeper, Prefill};
 use crate::publisher::Published;
 
 /// How many dials are queued at once, and how often the node looks whether all have begun.
 const DIALS_AT_ONCE: usize = 32;
 const POLL_EVERY: Duration = Duration::from_millis(10);
+/// The pauses while other reasons withhold the keys.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(2), Duration::from_millis(50));
 /// After this time the node takes keys anyway. Many members may be dead.
 const DIALS_TIMEOUT: Duration = Duration::from_secs(45);
 
@@ -21,11 +25,16 @@ pub(super) async fn prepare(calls: Arc<Calls>, published: Published) {
     published.has_ring.notified().await;
     let view = calls.view();
     let is_joining = view.member(calls.me.node).is_some_and(|me| me.record.phase() == Phase::Joining);
-    if is_joining && published.keeper.get().is_some() && bursts::takes_keys_from_most(&view) {
+    if is_joining
+        && let Some(keeper) = published.keeper.get()
+        && bursts::takes_keys_from_most(&view)
+    {
         let began = calls.clock.now();
         _ = tokio::time::timeout(DIALS_TIMEOUT, dial_all(&calls, &view)).await;
         drop(view);
-        await_other_joiners(&calls, &published, calls.clock.now().since(began)).await;
+        let dials_took = calls.clock.now().since(began);
+        prefill(&calls, keeper.as_ref()).await;
+        await_other_joiners(&calls, &published, dials_took).await;
     }
     calls.control.report_prepared().await;
 }
@@ -42,6 +51,21 @@ async fn dial_all(calls: &Arc<Calls>, view: &View) {
         while calls.connections.has_dials_queued() {
             tokio::time::sleep(POLL_EVERY).await;
         }
+    }
+}
+
+/// Waits until nothing else keeps the node from taking keys. Its store then has its files, and knows its mode.
+async fn prefill(calls: &Calls, keeper: &dyn Keeper) {
+    let mut pause = Duration::ZERO;
+    while let Some(Reason::NoMajority | Reason::SeedsSilent | Reason::Unreached | Reason::Loading) =
+        calls.why_not_ready()
+    {
+        pause = BACKOFF.after(pause);
+        tokio::time::sleep(pause).await;
+    }
+    let me = calls.view().member(calls.me.node).map(ring_member);
+    if let Some(me) = me.filter(|_| calls.why_not_ready() == Some(Reason::Preparing)) {
+        keeper.prefill(Prefill::Own(me)).await;
     }
 }
 

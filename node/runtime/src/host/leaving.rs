@@ -3,7 +3,7 @@
 use std::sync::MutexGuard;
 use std::time::Duration;
 
-use futures_util::future::{OptionFuture, join3};
+use futures_util::future::{OptionFuture, join4};
 use swimring_membership::Instant;
 use swimring_proto::lingering::Others;
 use swimring_proto::shutdown::{POLL_EVERY, Shutdown, ShutdownStep, Unfinished};
@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 
 use super::Host;
 use crate::gossip::ControlRequest;
-use crate::keeper::Keeper;
+use crate::keeper::{Keeper, Prefill};
 use crate::log_event;
 use crate::work::LAST_CALL;
 
@@ -42,6 +42,11 @@ impl Host {
         self.cordon(false).await;
     }
 
+    /// Lets the other owners copy what they will keep without this node, which serves its keys meanwhile.
+    pub async fn prefill_successors(&self) {
+        OptionFuture::from(self.keeper().map(|keeper| keeper.prefill(Prefill::Successors))).await;
+    }
+
     fn cordoned_since(&self) -> MutexGuard<'_, Option<Instant>> {
         self.0.gossip.cordoned_since.lock()
     }
@@ -56,7 +61,8 @@ impl Host {
         // Tasks and effects end first, so that they can store their results even at the last node. Values need the rest of the time.
         _ = calls
             .within(async {
-                tokio::time::timeout(grace / 3, join3(work.finish(), work.finish_last_keys(), effects)).await
+                let preparations = join4(work.finish(), work.finish_last_keys(), effects, self.prefill_successors());
+                tokio::time::timeout(grace / 3, preparations).await
             })
             .await;
         calls.long_streams.leaving.cancel();

@@ -23,6 +23,11 @@ impl Host {
         }
         let mut lingering = Lingering::default();
         let mut serving = pin!(serving);
+        tokio::select! {
+            biased;
+            () = self.prefill_successors() => {}
+            () = &mut serving => return,
+        }
         while timeout(POLL_EVERY, &mut serving).await.is_err() {
             self.take_linger_step(&mut lingering).await;
         }

@@ -90,6 +90,7 @@ impl From<StoreView> for ClusterView {
             has_weight: true,
             has_collections: false,
             knows_lineage: false,
+            has_transfers: false,
         };
         let others = others.into_iter().map(|(process, joins)| (process.node, member(process, joins))).collect();
         Self {

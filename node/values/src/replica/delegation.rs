@@ -15,7 +15,7 @@ use super::moving::message::answer_under_epochs;
 use super::saving::start::Saved;
 use super::stored::counter::Writer;
 use super::stored::entries::KeyValue;
-use super::{Access, Merger, Outgoing, Progress, Replica, RequestOutcome, WatcherId};
+use super::{Access, Merger, Outgoing, Progress, Replica, RequestOutcome, WatcherId, transfer};
 
 impl<W> Replica<W> {
     /// An operation on a key that [is missing](Self::is_missing) does not wait: it has to answer with a refusal.
@@ -67,13 +67,15 @@ impl<W> Replica<W> {
 
 impl<W> Replica<W> {
     pub fn poll_timeout(&self, now: Instant) -> Option<Instant> {
-        match &self.mode {
+        let of_mode = match &self.mode {
             Mode::Epochs(epochs, _) => epochs.poll_timeout(now, &self.stored),
             Mode::Moving(moving) => moving.poll_timeout(now, &self.stored),
-        }
+        };
+        of_mode.into_iter().chain(self.mode.transfers().poll_timeout()).min()
     }
 
     pub fn handle_timeout(&mut self, now: Instant) -> bool {
+        self.handle_transfer_timeout(now);
         if !self.follows_epochs() {
             self.estimate_fitting_copies(now);
         }
@@ -247,20 +249,23 @@ impl<W> Replica<W> {
 
     pub fn has_requests(&self) -> bool {
         match &self.mode {
+            mode if mode.transfers().has_requests() => true,
             Mode::Epochs(epochs, _) => epochs.has_requests(),
             Mode::Moving(moving) => moving.has_requests(),
         }
     }
 
     pub fn poll_request(&mut self, now: Instant) -> Option<Outgoing> {
-        match &mut self.mode {
+        let of_mode = match &mut self.mode {
             Mode::Epochs(epochs, _) => epochs.poll_request(now, &self.stored),
             Mode::Moving(moving) => moving.poll_request(now, &mut self.stored),
-        }
+        };
+        of_mode.or_else(|| self.mode.transfers_mut().poll_request(now, &self.stored))
     }
 
     pub fn handle_answer(&mut self, now: Instant, id: u64, answer: RequestOutcome<'_>) {
         match &mut self.mode {
+            _ if transfer::has_sent(id) => self.handle_transfer_answer(now, id, answer),
             Mode::Epochs(epochs, _) => epochs.handle_answer(now, &mut self.stored, id, answer),
             Mode::Moving(moving) => moving.handle_answer(now, &mut self.stored, id, answer),
         }
@@ -268,6 +273,7 @@ impl<W> Replica<W> {
 
     pub fn handle_request(&mut self, now: Instant, from: Instance, body: &[u8]) -> Vec<u8> {
         match &mut self.mode {
+            _ if transfer::is_request(body) => self.handle_transfer_request(now, from, body),
             Mode::Epochs(..) => answer_under_epochs(body),
             Mode::Moving(moving) => moving.handle_request(now, &mut self.stored, from, body),
         }

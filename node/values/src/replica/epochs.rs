@@ -24,7 +24,9 @@ use super::stored::Stored;
 use super::stored::arcs::{ArcId, Division, GROUPS};
 use super::stored::positions::{Positions, Scheme};
 use super::stored::view::{Chosen, ClusterView};
+use super::transfer::Transfers;
 
+mod adopting;
 mod claims;
 mod clocks;
 mod evidence;
@@ -37,8 +39,10 @@ mod message;
 mod progress;
 mod receiving;
 mod reporting;
+mod splitting;
 mod stamping;
 mod stream;
+mod supplying;
 mod waiters;
 mod writes;
 
@@ -77,6 +81,7 @@ pub(super) struct Epochs<W> {
     active_since: Option<Instant>,
     links: Links,
     claims: Claims,
+    pub(super) transfers: Transfers,
     waiters: Waiters<W>,
     /// Until when each owner may read under this store's last confirmation, by the id of its process.
     leases: BTreeMap<u64, Instant>,
@@ -111,6 +116,7 @@ impl<W> Epochs<W> {
             active_since: None,
             links: Links::new(&[], last_request),
             claims: Claims::default(),
+            transfers: Transfers::default(),
             waiters: Waiters::default(),
             leases: BTreeMap::new(),
             clocks: Clocks::default(),
@@ -184,6 +190,7 @@ impl<W> Epochs<W> {
         stored.serving.clear();
         self.is_active = false;
         self.links = Links::new(&[], self.links.last_request());
+        self.transfers.cancel(|want| self.claims.adoptions.contains_key(&want));
         self.claims = Claims::default();
     }
 
@@ -192,6 +199,7 @@ impl<W> Epochs<W> {
         self.end_epoch(stored);
         self.doubt_all(stored);
         self.release_unserved(stored);
+        self.drop_all_partial(stored);
         self.is_closed = true;
     }
 
@@ -213,7 +221,7 @@ impl<W> Epochs<W> {
 
     pub(super) fn poll_timeout(&self, now: Instant, stored: &Stored<W>) -> Option<Instant> {
         let timeouts = [
-            self.claims.poll_timeout(now),
+            self.poll_claims_timeout(now),
             self.links.poll_timeout(),
             self.waiters.poll_timeout(),
             self.lineage.notice_at,

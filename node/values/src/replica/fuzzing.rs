@@ -27,6 +27,7 @@ pub fn check_decoders(input: &[u8]) {
     if let Some(status) = StartStatus::decode(input) {
         assert_eq!(StartStatus::decode(&status.encode()), Some(status));
     }
+    super::transfer::check_decoders(input);
     super::epochs::check_decoders(input);
     check_outbox(Entity::of(input).notes());
     // A fuzzer would take long to find the timer around an item.

@@ -3,15 +3,20 @@
 use swimring_membership::{Instance, Instant, NodeId};
 use swimring_ring::{Placement, Ring, RingMember};
 
+use super::moving::comparing::{Compared, Finding};
 use super::moving::conflicts::Replaced;
 use super::moving::message::{
     Appended, Request, RequestOptions, Response, Separation, decode_request, decode_with_appended,
 };
+use super::moving::pulling::prepend_manifests;
 use super::outages::Losses;
 use super::outages::gaps::{Gaps, Lost};
 use super::stored::encoding::encode;
 use super::stored::lineage::{FilesEnd, Lineage, Omission, Silence};
 use super::stored::past::History;
+use super::transfer::Unit;
+use super::transfer::golden::{MANIFEST, manifest};
+use crate::golden::assert_golden;
 
 // The bytes of the two fields of `losses`.
 pub(super) const OUTAGES: &[u8] = b"\x01\x01\x01\x07\x02\x01\x01z\x01\x07\x01a\x08\x09\x00\xfc\x80\x3a\x09\x00";
@@ -25,6 +30,14 @@ pub(super) fn losses() -> Losses {
     gaps.note_ring(Instant::ORIGIN, &ring);
     gaps.note_lost(Instant::ORIGIN, node, &Lost { name: "a".into(), life: 8, heard_at: 9 });
     Losses { outages: gaps.told(Instant::ORIGIN), missing: vec![(Instance { node, life: 8 }, 10)] }
+}
+
+#[test]
+fn messages_with_manifests_keep_their_bytes() {
+    assert_golden(Request::Compare { time: 2, manifests: vec![manifest()] }, &[&[5, 2, 1], MANIFEST].concat());
+    let findings = vec![Finding::Lacks([Unit::Bucket(4)].into()), Finding::Pulls, Finding::Later];
+    assert_golden(Compared { time: 2, findings }, &[2, 3, 0, 1, 0, 4, 1, 2]);
+    assert_eq!(prepend_manifests(&[manifest()], vec![7]), [&[65, 1], MANIFEST, &[7]].concat());
 }
 
 #[test]

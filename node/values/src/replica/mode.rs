@@ -3,6 +3,7 @@
 use super::epochs::Epochs;
 use super::moving::{Moving, Retired};
 use super::outages::Outages;
+use super::transfer::Transfers;
 
 #[derive(Debug)]
 pub(super) enum Mode<W> {
@@ -24,6 +25,20 @@ impl<W> Mode<W> {
         match self {
             Self::Moving(moving) => Some(moving),
             Self::Epochs(..) => None,
+        }
+    }
+
+    pub(super) fn transfers(&self) -> &Transfers {
+        match self {
+            Self::Moving(moving) => &moving.transfers,
+            Self::Epochs(epochs, _) => &epochs.transfers,
+        }
+    }
+
+    pub(super) fn transfers_mut(&mut self) -> &mut Transfers {
+        match self {
+            Self::Moving(moving) => &mut moving.transfers,
+            Self::Epochs(epochs, _) => &mut epochs.transfers,
         }
     }
 

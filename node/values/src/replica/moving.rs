@@ -19,6 +19,7 @@ use swimring_ring::KeyHash;
 use self::barrier::Barrier;
 use self::checks::Checks;
 use self::claims::Claims;
+use self::comparing::PulledRepairs;
 use self::conflicts::Conflicts;
 use self::copies::AwaitedCopies;
 use self::delays::FirstDeadlines;
@@ -28,16 +29,19 @@ use self::majority::Majority;
 pub use self::merging::Merger;
 use self::outdated::OutdatedBases;
 use self::peers::Peers;
+use self::pulling::IncompleteAnswers;
 use self::requests::Requests;
 pub(super) use self::retired::Retired;
 use super::outages::{Observation, Outages};
 use super::stored::view::ClusterView;
 use super::stored::{Access, StoreConfig, Stored, cells};
+use super::transfer::Transfers;
 
 pub(super) mod barrier;
 mod changes;
 mod checks;
 mod claims;
+pub(super) mod comparing;
 pub(super) mod conflicts;
 mod copies;
 mod delays;
@@ -54,6 +58,7 @@ mod outdated;
 mod peer;
 mod peers;
 mod progress;
+pub(super) mod pulling;
 mod requests;
 mod retired;
 mod siblings;
@@ -64,6 +69,8 @@ mod window;
 /// About how many bytes of entries one message carries.
 const MESSAGE_BYTES: usize = 128 << 10;
 
+/// About how many bytes of entries the manifests of one message name.
+const NAMED_BYTES: usize = 512 << 10;
 /// The shortest limit for messages with which stores can talk to each other: offers of many entries take up to half of it.
 pub const MESSAGE_BYTES_MAX_MIN: usize = 1 << 20;
 
@@ -83,6 +90,11 @@ pub(super) struct Moving<W> {
     awaited: AwaitedCopies<W>,
     checks: Checks,
     requests: Requests,
+    pub(super) transfers: Transfers,
+    incomplete: IncompleteAnswers,
+    pulled_repairs: PulledRepairs,
+    /// Until then, a store that has taken its files is about to prefill.
+    prefill_expected_until: Instant,
     /// Whether another node waits for more saved values, and so do the claims of this one.
     awaits_files: bool,
 
@@ -108,6 +120,10 @@ impl<W> Moving<W> {
             awaited: AwaitedCopies::default(),
             checks: Checks::new(config.layout),
             requests: Requests::default(),
+            transfers: Transfers::default(),
+            incomplete: IncompleteAnswers::default(),
+            pulled_repairs: PulledRepairs::default(),
+            prefill_expected_until: Instant::ORIGIN,
             awaits_files: false,
             outages: Self::no_outages(config),
             guesses: Guesses::default(),
@@ -180,6 +196,7 @@ impl<W> Moving<W> {
 
     /// Drops what was only valid under the previous ring.
     fn on_new_ring(&mut self, now: Instant, stored: &mut Stored<W>) {
+        self.transfers.void_manifests();
         self.claims.note_new_ring(now);
         self.majority.note_new_ring(now);
         stored.versions.note_new_ring();
@@ -264,7 +281,9 @@ impl<W> Moving<W> {
     /// Removes some expired entries. Returns false if there are none.
     pub(super) fn sweep(&mut self, now: Instant, stored: &mut Stored<W>) -> bool {
         let settled = stored.versions.settled();
-        stored.sweep(now, |entry| self.outages.need_tombstone(entry, settled))
+        // A joiner offers what its files had only after its prefill.
+        let awaits_offers = self.transfers.is_active() && self.peers.values().any(|peer| peer.joins);
+        stored.sweep(now, |entry| awaits_offers && entry.is_deleted() || self.outages.need_tombstone(entry, settled))
     }
 
     /// Checks the peers, the requests and one group, which differs from step to step. All groups would take too long.

@@ -14,6 +14,7 @@ use self::agenda::Agenda;
 use self::cells::{Cells, Layout};
 use self::clock::HybridClock;
 use self::durability::Durability;
+use self::encoding::Item;
 use self::entries::{Change, Entries, Eviction, Evictions, Full, KeyValue, StoreLimits};
 use self::past::Past;
 use self::reservations::Reservations;
@@ -122,6 +123,8 @@ pub(crate) struct Stored<W> {
     pub(crate) durability: Durability,
     pub(super) evictions: Evictions,
     dropped_tombstones: DroppedTombstones,
+    /// What transfers have sent, received or found to be there.
+    pub(super) moved_bytes: u64,
 
     // Callers that wait, and those that can go on.
     reservations: Reservations<W>,
@@ -147,6 +150,7 @@ impl<W> Stored<W> {
             durability: Durability::default(),
             evictions: Evictions::default(),
             dropped_tombstones: DroppedTombstones::default(),
+            moved_bytes: 0,
             reservations: Reservations::default(),
             wakeups: Wakeups::default(),
             agenda: Agenda::default(),
@@ -202,6 +206,30 @@ impl<W> Stored<W> {
     /// Makes the memory for a key and a value.
     pub(super) fn allocate(&self, key: &[u8], value: &[u8]) -> KeyValue {
         (self.config.allocate)(key, value)
+    }
+
+    pub(super) fn change_of(&self, item: &Item<'_>, expires: Option<Instant>) -> Change {
+        let Item { version, writes, copies, is_deleted, key, value, .. } = *item;
+        let content = self.allocate(key.0, value.0);
+        Change { place: item.key_hash(), content, version, expires, writes, copies, is_deleted }
+    }
+
+    pub(super) fn note_moved(&mut self, bytes: usize) {
+        self.moved_bytes += bytes as u64;
+    }
+
+    /// For the entries of transfers, which wait for the disk by themselves. So a group of any size fits into the log.
+    pub(super) fn log_beyond_limit<T>(&mut self, change: impl FnOnce(&mut Self) -> T) -> T {
+        self.entries.log.is_rewriting = true;
+        let changed = change(self);
+        self.entries.log.is_rewriting = false;
+        changed
+    }
+
+    /// The number of a key hash's cell in its group.
+    pub(super) fn cell(&self, key_hash: KeyHash) -> u16 {
+        let layout = self.config.layout;
+        (layout.cell_of(key_hash) & (layout.cells_of_group() - 1)) as u16
     }
 
     pub(super) fn group(&self, key_hash: KeyHash) -> u16 {

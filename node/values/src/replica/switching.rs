@@ -62,6 +62,8 @@ impl<W> Replica<W> {
                 }
             }
         }
+        self.mode.transfers_mut().follow(&view);
+        self.take_transferred(now, &[]);
         self.saving.follow(&mut self.stored, &view);
     }
 

@@ -10,6 +10,7 @@ use swimring_ring::{Placement, Ring, RingMember};
 use super::compat::StoreView;
 use super::stored::cells::{Cells, Layout};
 use super::stored::entries::{KeyValue, StoreLimits};
+use super::stored::view::ClusterView;
 use super::*;
 
 mod cases;
@@ -110,6 +111,8 @@ struct Cluster {
     is_over: bool,
     /// Whether views do not list members that are down any more.
     forgets_the_dead: bool,
+    /// Whether stores use manifests, and values are long enough for them.
+    has_transfers: bool,
     log: Vec<String>,
     faults: Vec<String>,
 }
@@ -132,6 +135,7 @@ impl Cluster {
             lives: 0,
             is_over: false,
             forgets_the_dead: false,
+            has_transfers: false,
             log: Vec::new(),
             faults: Vec::new(),
         };
@@ -186,9 +190,12 @@ impl Cluster {
         let owned = Arc::new(Cells::owned(Layout::new(2, PLACEMENT.arcs_log2), &ring, id(index)));
         let down = (0..NODES).filter(|other| members[*other].state == Down && !self.forgets_the_dead);
         let down = down.map(|other| Instance { node: id(other), life: members[other].life }).collect();
-        let view = StoreView { ring, owned, others: others.collect(), down, retaken };
+        let mut view = ClusterView::from(StoreView { ring, owned, others: others.collect(), down, retaken });
+        for other in view.others.values_mut() {
+            other.has_transfers = self.has_transfers;
+        }
         if let Some(store) = &mut self.nodes[index].store {
-            store.observe(self.now, view);
+            store.follow(self.now, view);
         }
         self.pump(index);
     }
@@ -337,7 +344,8 @@ impl Cluster {
             }
             store.entries().find(key_hash(key), KEYS[key]).unwrap().version()
         } else {
-            store.put(now, key_hash(key), KeyValue::new(KEYS[key], b"value"), options).unwrap()
+            let value: &[u8] = if self.has_transfers { &[0; 600] } else { b"value" };
+            store.put(now, key_hash(key), KeyValue::new(KEYS[key], value), options).unwrap()
         };
         self.tokens += 1;
         let token = self.tokens;
@@ -583,10 +591,11 @@ impl Cluster {
 }
 
 /// Runs a random schedule, and returns what went wrong.
-fn run(seed: u64, trouble: Trouble) -> (Vec<String>, Vec<String>) {
+fn run(seed: u64, trouble: Trouble, has_transfers: bool) -> (Vec<String>, Vec<String>) {
     let mut random = Rng::new(seed);
     let copies = if trouble == Trouble::Orderly { random.below(3) } else { 1 + random.below(2) } as u8;
     let mut cluster = Cluster::new(1 + random.index(4), copies, trouble);
+    cluster.has_transfers = has_transfers;
     let calm = 4 + random.below(40);
     for _ in 0..600 {
         cluster.step(&mut random, calm);
@@ -598,12 +607,13 @@ fn run(seed: u64, trouble: Trouble) -> (Vec<String>, Vec<String>) {
 }
 
 /// Runs schedules from `first` on with each kind of trouble, and prints the first one that goes wrong.
-fn run_all(first: u64, count: u64) {
+fn run_all(first: u64, count: u64, has_transfers: bool) {
     for trouble in [Trouble::Orderly, Trouble::Crashes, Trouble::Mistakes, Trouble::Partitions] {
-        let wrong: Vec<u64> = (first..first + count).filter(|seed| !run(*seed, trouble).0.is_empty()).collect();
+        let wrong: Vec<u64> =
+            (first..first + count).filter(|seed| !run(*seed, trouble, has_transfers).0.is_empty()).collect();
         if let Some(seed) = wrong.first() {
-            let (_, log) = run(*seed, trouble);
-            let faults: Vec<_> = wrong.iter().take(12).map(|seed| run(*seed, trouble).0).collect();
+            let (_, log) = run(*seed, trouble, has_transfers);
+            let faults: Vec<_> = wrong.iter().take(12).map(|seed| run(*seed, trouble, has_transfers).0).collect();
             panic!("{trouble:?}: {} of {count} went wrong. Seed {seed}:\n{}\n{faults:#?}", wrong.len(), log.join("\n"));
         }
     }
@@ -611,7 +621,12 @@ fn run_all(first: u64, count: u64) {
 
 #[test]
 fn acknowledged_writes_survive_as_many_failures_as_there_are_copies() {
-    run_all(1, 100);
+    run_all(1, 100, false);
+}
+
+#[test]
+fn acknowledged_writes_also_survive_if_they_move_by_manifests() {
+    run_all(1, 100, true);
 }
 
 #[test]
@@ -619,5 +634,6 @@ fn acknowledged_writes_survive_as_many_failures_as_there_are_copies() {
 fn acknowledged_writes_survive_in_thousands_of_schedules() {
     // `.ci/long` builds this test with a new seed each time.
     let first = option_env!("FIRST_SEED").map_or(1_000, |seed| seed.parse().expect("FIRST_SEED is a number"));
-    run_all(first, 5_000);
+    run_all(first, 5_000, false);
+    run_all(first, 5_000, true);
 }

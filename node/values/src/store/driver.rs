@@ -152,6 +152,7 @@ impl Store {
             && !is_alone
         {
             metrics::observe_store(&counts, self.awaited_members(None).len());
+            self.observe_rebalancing(&counts);
             metrics::observe_effects(&self.effect_reports());
         }
         if let Some((saving, now)) = self.saving().zip(self.now()) {

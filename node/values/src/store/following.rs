@@ -9,7 +9,7 @@ use swimring_proto::member_report::{EpochsReport, LostWrites, MemberReport};
 use swimring_proto::report::DataCounts;
 use swimring_proto::view::View;
 use swimring_ring::KeyHash;
-use swimring_runtime::keeper::Keeper;
+use swimring_runtime::keeper::{Keeper, Prefill};
 use swimring_runtime::service::Request;
 use swimring_runtime::transport::system::{OperatingSystem, System};
 
@@ -132,6 +132,10 @@ impl Keeper for Store {
         self.leftovers() > 0 || self.runs_effects() || self.with(Replica::is_needed_as_witness) == Some(true)
     }
 
+    fn prefill(&self, prefill: Prefill) -> BoxFuture<'_, ()> {
+        Box::pin(self.run_prefill(prefill))
+    }
+
     fn wind_down(&self) -> BoxFuture<'_, ()> {
         Box::pin(self.finish_effects())
     }
@@ -166,7 +170,8 @@ impl Keeper for Store {
     }
 
     fn add_to(&self, report: &mut MemberReport) {
-        report.copies = self.with(Replica::status).map(|status| status.wanted_copies.max(self.copies()));
+        report.copies = self.most_copies();
+        report.rebalancing = self.rebalancing();
         report.gap_members = self.gap_members();
         if self.obeys_majority() {
             report.epochs = self.with(Replica::status).map(|status| EpochsReport {

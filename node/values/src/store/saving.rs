@@ -231,6 +231,7 @@ impl Writer {
         let sync_time = self.clock.system().simulated_write_time(self.batch_bytes);
         let written = self.watch(delayed(sync_time, self.in_background(write))).await;
         let took = self.saving.state().write_timer.end(self.clock.now());
+        self.store.change(|replica| replica.note_write(self.batch_bytes, took));
         self.patience.note_write(took, !self.store.syncs() || self.lacks_other_owners());
         written
     }

@@ -1,6 +1,6 @@
 //! Which arcs an owner still has to claim in an epoch, and when it looks at each group.
 //!
-//! Groups for which calls wait come first. The others follow in turns, as fast as the holders take them.
+//! Arcs for which calls wait come first. The groups follow in turns, as fast as the holders take them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -8,21 +8,25 @@ use std::time::Duration;
 use swimring_membership::{Instance, Instant, NodeId};
 
 use super::Epochs;
+use super::adopting::Adoption;
 use super::evidence::{Evidence, Inquiry, Witness};
 use super::message::{Message, Report};
 use crate::replica::stored::Stored;
 use crate::replica::stored::arcs::{ArcId, Arcs, GROUPS};
 use crate::replica::stored::durability::{SavePolicy, Step};
 use crate::replica::stored::positions::{Bundle, Position, Replacement};
+use crate::replica::transfer::WantId;
 
 /// How long an owner waits for reports that it can do without. With them, it also keeps the writes that were open.
 const REPORTED_WITHIN: Duration = Duration::from_secs(2);
 
 const PROGRESS_EVERY: Duration = Duration::from_secs(1);
 
-/// About how many arcs and entries one turn looks at. It sends a message to each holder, so it grows with these.
+/// About how many entries one turn looks at. It sends a message to each holder, so it grows with these.
 const WORK_OF_TURN: usize = 4_096;
 const WORK_PER_OWNER: usize = 256;
+/// So many arcs are as much work as one entry.
+const ARCS_PER_ENTRY: usize = 4;
 
 /// With a longer backlog to any store, turns have one group, and wait for a receipt. Writes queue behind that backlog.
 const BACKLOG_BYTES: usize = 256 << 10;
@@ -47,6 +51,21 @@ pub(super) struct Claim {
     pub(super) offers: Vec<Offer>,
 }
 
+/// Why a store looks at a group.
+#[derive(Debug)]
+pub(super) struct Demand {
+    /// Otherwise it moves little besides the awaited arcs.
+    pub(super) has_turn: bool,
+    /// The arcs for which calls wait.
+    pub(super) awaited: Arcs,
+}
+
+impl Demand {
+    pub(super) fn of_turn() -> Self {
+        Self { has_turn: true, awaited: Arcs::default() }
+    }
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Claims {
     pub(super) began: Instant,
@@ -68,6 +87,7 @@ pub(super) struct Claims {
     reconsider_at: Option<Instant>,
     /// What other owners have fetched and not got yet, with the places of their links.
     pub(super) fetched_by_others: BTreeMap<u16, Vec<(usize, Bundle)>>,
+    pub(super) adoptions: BTreeMap<WantId, Adoption>,
     /// The groups to look at.
     pub(super) due: BTreeSet<u16>,
     paused_until: Instant,
@@ -93,11 +113,6 @@ impl Claims {
     pub(super) fn end_pause(&mut self) {
         self.paused_until = Instant::ORIGIN;
     }
-
-    pub(super) fn poll_timeout(&self, now: Instant) -> Option<Instant> {
-        let next_turn = (!self.due.is_empty()).then(|| self.paused_until.max(now));
-        next_turn.into_iter().chain(self.reconsider_at).min()
-    }
 }
 
 impl<W> Epochs<W> {
@@ -107,15 +122,9 @@ impl<W> Epochs<W> {
             return;
         }
         let division = self.positions.scheme.division;
-        for group in 0..GROUPS {
-            let is_own = |number: &u16| {
-                self.chosen.ring.owner(division.start_of(ArcId { group, number: *number })) == Ok(self.me.node)
-            };
-            let arcs: Arcs = (0..division.arcs_of_group()).filter(is_own).collect();
-            if !arcs.is_empty() {
-                self.claims.open.insert(group, Claim { arcs, offers: Vec::new() });
-            }
-        }
+        let owned = self.chosen.ring.owned_bits(self.me.node);
+        let claim_of = |group| (group, Claim { arcs: division.arcs_in(&owned, group), offers: Vec::new() });
+        self.claims.open = (0..GROUPS).map(claim_of).filter(|(_, claim)| !claim.arcs.is_empty()).collect();
     }
 
     /// Looks at all groups again, because the members or the lists have changed.
@@ -195,6 +204,12 @@ impl<W> Epochs<W> {
         claims.evidence = Some(inquiry.conclude(&self.chosen.ring));
     }
 
+    pub(super) fn poll_claims_timeout(&self, now: Instant) -> Option<Instant> {
+        let has_turn = !self.claims.due.is_empty() && !self.links.are_saturated();
+        let next_turn = has_turn.then(|| self.claims.paused_until.max(now));
+        next_turn.into_iter().chain(self.claims.reconsider_at).min()
+    }
+
     /// Takes a turn, if one is due. Returns whether the next one is.
     pub(super) fn advance_claims(&mut self, now: Instant, stored: &mut Stored<W>) -> bool {
         if self.claims.reconsider_at.is_some_and(|at| at <= now) {
@@ -203,11 +218,14 @@ impl<W> Epochs<W> {
         self.tell_progress(now);
         let mut work = 0;
         while self.claims.paused_until <= now
+            && !self.links.are_saturated()
             && let Some(group) = self.claims.due.pop_first()
         {
             let entries = stored.entries.group(group.into()).len();
-            work += 1 + entries + self.claims.open.get(&group).map_or(0, |claim| claim.arcs.len());
-            self.check(now, stored, group);
+            work +=
+                1 + entries + self.claims.open.get(&group).map_or(0, |claim| claim.arcs.len().div_ceil(ARCS_PER_ENTRY));
+            self.hand_over(stored, group, &Demand::of_turn());
+            self.advance(now, stored, group, &Demand { has_turn: true, awaited: self.awaited_arcs(group) });
             if entries > 0 && self.links.backlog_bytes() > BACKLOG_BYTES {
                 self.claims.paused_until = now + PAUSE_MAX;
             } else if work >= WORK_OF_TURN.max(WORK_PER_OWNER * self.count_owners()) {
@@ -235,10 +253,21 @@ impl<W> Epochs<W> {
         self.waiters.await_claim_of(group) || self.claims.orphans.contains_key(&group)
     }
 
-    /// Does all that can be done for a group.
+    /// Something has arrived for the claim of a group.
+    pub(super) fn check_soon(&mut self, now: Instant, stored: &mut Stored<W>, group: u16) {
+        self.claims.due.insert(group);
+        if self.is_urgent(group) {
+            self.check(now, stored, group);
+        }
+    }
+
+    /// Does what the calls need that wait for a group.
     pub(super) fn check(&mut self, now: Instant, stored: &mut Stored<W>, group: u16) {
-        self.hand_over(stored, group);
-        self.claim(now, stored, group);
+        self.advance(now, stored, group, &Demand { has_turn: false, awaited: self.awaited_arcs(group) });
+    }
+
+    fn advance(&mut self, now: Instant, stored: &mut Stored<W>, group: u16, demand: &Demand) {
+        self.claim(now, stored, group, demand);
         self.drop_leftovers(stored, group);
         self.expire_group(now, stored, group);
         stored.plan_served(now, group);

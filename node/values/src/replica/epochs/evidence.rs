@@ -6,10 +6,9 @@ use std::time::Duration;
 use smallvec::SmallVec;
 use swimring_membership::{Instance, Instant, NodeId};
 use swimring_proto::epochs::{Epoch, List, Lists, Owner};
-use swimring_ring::{KeyHash, Ranking, Ring};
+use swimring_ring::{KeyHash, OwnerIndices, Ranking, Ring};
 
 use super::message::Report;
-use super::reporting::place_in;
 use crate::replica::stored::durability::Step;
 use crate::replica::stored::entries::COPIES_MAX;
 use crate::replica::stored::lineage::{FilesEnd, Lineage, Omission, Silence};
@@ -93,6 +92,16 @@ enum Fate {
     Absent,
 }
 
+impl Fate {
+    /// Whether a holder with this fate proves the arcs that it has held for the process `owner`.
+    fn proves_arcs_of(&self, owner: u64, trusts_files: bool) -> bool {
+        match self {
+            Self::Vouched { bound_to, by_files } => !bound_to.contains(&owner) && (by_files.is_none() || trusts_files),
+            _ => false,
+        }
+    }
+}
+
 /// An earlier epoch with an owner for which no witness vouches.
 #[derive(Debug)]
 struct Doubted {
@@ -103,6 +112,8 @@ struct Doubted {
     /// The witness with the name or the directory of each.
     stand_ins: Vec<Option<u64>>,
     silences: BTreeSet<Silence>,
+    /// Whether each arc is proven, so that its holders need not be looked up.
+    proves_all: bool,
     is_settled: bool,
     is_given_up: bool,
     is_overdue: bool,
@@ -145,6 +156,17 @@ impl Inquiry<'_> {
         self.witnesses.iter().find(stands_in).map(|witness| witness.process.life)
     }
 
+    /// Whether every possible set of holders has one that proves its arcs. That is usual after a single crash.
+    fn proves_all(&self, list: &List, fates: &[Fate]) -> bool {
+        let trusts_files = self.is_overdue || !fates.contains(&Fate::Unheard);
+        let owners = || list.owners.iter().zip(fates).filter(|(owner, _)| owner.weight > 0);
+        let holders = owners().count().min(usize::from(list.copies) + 1);
+        owners().all(|(owner, fate)| {
+            let proves = |fate: &Fate| fate.proves_arcs_of(owner.process.life, trusts_files);
+            proves(fate) || owners().filter(|(_, fate)| !proves(fate)).count() < holders
+        })
+    }
+
     fn doubt(&self, ring: &Ring, list: List) -> Option<Doubted> {
         let fates: Vec<Fate> = list.owners.iter().map(|owner| self.fate_of(owner)).collect();
         // No witness is bound to a process that it vouches for, so each owner proves its own arcs.
@@ -153,6 +175,7 @@ impl Inquiry<'_> {
         }
         Some(Doubted {
             ranking: ring.ranking_of(list.ring_members()),
+            proves_all: self.proves_all(&list, &fates),
             fates,
             stand_ins: list.owners.iter().map(|owner| self.stand_in_for(owner)).collect(),
             silences: self.lineage.silences.iter().filter(|silence| silence.epoch == list.epoch).copied().collect(),
@@ -181,11 +204,24 @@ impl Inquiry<'_> {
 }
 
 impl Doubted {
+    /// Whether something may have been acknowledged in this epoch that an arc with this stamp lacks.
+    fn is_open_for(&self, stamp: Epoch) -> bool {
+        self.list.epoch >= stamp
+    }
+
     /// The places of an arc's holders, the owner first. None if it cannot have been served.
     fn holders(&self, arc: KeyHash) -> SmallVec<[usize; COPIES_MAX + 1]> {
-        let holders = self.ranking.owners(arc, usize::from(self.list.copies) + 1);
-        let places: SmallVec<[usize; COPIES_MAX + 1]> =
-            holders.iter().filter_map(|holder| place_in(&self.list, holder.id)).collect();
+        self.holders_among(self.rank(&[arc]).of(0))
+    }
+
+    /// List and ranking are both sorted by node, so the indices are places.
+    fn rank(&self, arcs: &[KeyHash]) -> OwnerIndices {
+        self.ranking.owner_indices(arcs, usize::from(self.list.copies) + 1)
+    }
+
+    /// The [`holders`](Self::holders) of an arc with these first owners.
+    fn holders_among(&self, ranked: &[u16]) -> SmallVec<[usize; COPIES_MAX + 1]> {
+        let places: SmallVec<[usize; COPIES_MAX + 1]> = ranked.iter().copied().map(usize::from).collect();
         let process = |place: usize| self.list.owners[place].process.life;
         let was_silent = |place: &usize| {
             self.silences.contains(&Silence::between(self.list.epoch, process(places[0]), process(*place)))
@@ -235,11 +271,7 @@ impl Doubted {
         let has_any = |is_it: &dyn Fn(&Fate) -> bool| holders.iter().any(|place| is_it(&self.fates[*place]));
         // Files could be a snapshot, so a holder that is about to report gets its time.
         let trusts_files = self.is_overdue || !has_any(&|fate| *fate == Fate::Unheard);
-        let proves = |fate: &Fate| match fate {
-            Fate::Vouched { bound_to, by_files } => !bound_to.contains(&owner) && (by_files.is_none() || trusts_files),
-            _ => false,
-        };
-        if has_any(&proves) {
+        if has_any(&|fate| fate.proves_arcs_of(owner, trusts_files)) {
             Verdict::Proven
         } else if has_any(&|fate| matches!(fate, Fate::Vouched { .. } | Fate::Unheard)) {
             Verdict::Pending
@@ -252,19 +284,30 @@ impl Doubted {
 }
 
 impl Evidence {
-    /// The epochs in which something may have been acknowledged that an arc with this stamp lacks.
     fn open_for(&self, stamp: Epoch) -> impl Iterator<Item = &Doubted> {
-        self.doubted.iter().filter(move |doubted| doubted.list.epoch >= stamp)
+        self.doubted.iter().filter(move |doubted| doubted.is_open_for(stamp))
     }
 
-    /// For an arc whose highest reported position has this stamp.
-    pub(super) fn verdict(&self, arc: KeyHash, stamp: Epoch) -> Verdict {
-        let before_lists = self.before_lists.filter(|(first, _)| stamp < *first).map(|(_, verdict)| verdict);
-        let verdicts = self.open_for(stamp).map(|doubted| doubted.verdict(&doubted.holders(arc), stamp));
-        match verdicts.chain(before_lists).max().unwrap_or(Verdict::Proven) {
-            Verdict::MayHaveLost if self.awaits_leftovers => Verdict::Pending,
-            verdict => verdict,
-        }
+    /// Whether each arc is proven, whatever its stamp.
+    pub(super) fn proves_all(&self) -> bool {
+        self.before_lists.is_none() && self.doubted.iter().all(|doubted| doubted.proves_all)
+    }
+
+    /// The verdict for each arc. `stamps` has the stamp of each one's highest reported position.
+    pub(super) fn verdicts(&self, arcs: &[KeyHash], stamps: &[Epoch]) -> Vec<Verdict> {
+        let deciding = self.doubted.iter().filter(|doubted| !doubted.proves_all);
+        let deciding = deciding.filter(|doubted| stamps.iter().any(|stamp| doubted.is_open_for(*stamp)));
+        let ranked = Vec::from_iter(deciding.map(|doubted| (doubted, doubted.rank(arcs))));
+        let verdict = |(at, &stamp): (usize, &Epoch)| {
+            let before_lists = self.before_lists.filter(|(first, _)| stamp < *first).map(|(_, verdict)| verdict);
+            let open = ranked.iter().filter(|(doubted, _)| doubted.is_open_for(stamp));
+            let verdicts = open.map(|(doubted, owners)| doubted.verdict(&doubted.holders_among(owners.of(at)), stamp));
+            match verdicts.chain(before_lists).max().unwrap_or(Verdict::Proven) {
+                Verdict::MayHaveLost if self.awaits_leftovers => Verdict::Pending,
+                verdict => verdict,
+            }
+        };
+        stamps.iter().enumerate().map(verdict).collect()
     }
 
     /// The holders without whose files an arc gets the stamp of `epoch`.
@@ -290,10 +333,26 @@ impl Evidence {
 
 #[cfg(test)]
 mod tests {
+    use swimring_membership::Rng;
     use swimring_proto::epochs::EpochId;
     use swimring_ring::Placement;
 
     use super::*;
+
+    impl Evidence {
+        fn verdict(&self, arc: KeyHash, stamp: Epoch) -> Verdict {
+            self.verdicts(&[arc], &[stamp])[0]
+        }
+    }
+
+    fn id(node: u64) -> NodeId {
+        NodeId::from_u128(node.into())
+    }
+
+    fn owner(node: u64) -> Owner {
+        let process = Instance { node: id(node), life: node };
+        Owner { process, directory: node, name: node.to_string(), weight: 1, zone: None }
+    }
 
     /// A process with the id `life`, of the node and the directory `node`.
     fn report(node: u64, life: u64) -> Report {
@@ -316,17 +375,19 @@ mod tests {
 
     /// For an arc that the processes 1 and 2 have held in the settled epoch 2. Files of process 1 end at step 5.
     fn inquire(reports: &[Report], lineage: &Lineage, change: fn(&mut Inquiry<'_>)) -> (Evidence, KeyHash) {
-        let id = |node: u64| NodeId::from_u128(node.into());
-        let owner = |node| Owner {
-            process: Instance { node: id(node), life: node },
-            directory: node,
-            name: node.to_string(),
-            weight: 1,
-            zone: None,
-        };
         let held = List { epoch: 2, copies: 1, owners: vec![owner(1), owner(2)] };
         let ring = Ring::build(Placement { arcs_log2: 8 }, held.ring_members());
         let of_first = (0..256).map(|arc| KeyHash(arc << 56)).find(|arc| ring.owner(*arc) == Ok(id(1))).unwrap();
+        (inquire_about(held, &ring, reports, lineage, change), of_first)
+    }
+
+    fn inquire_about(
+        held: List,
+        ring: &Ring,
+        reports: &[Report],
+        lineage: &Lineage,
+        change: impl FnOnce(&mut Inquiry<'_>),
+    ) -> Evidence {
         let mut lists =
             Lists::blank(0).followed_by(held).followed_by(List { epoch: 3, copies: 1, owners: vec![owner(9)] });
         let now = Instant::ORIGIN;
@@ -355,7 +416,47 @@ mod tests {
             given_up_before: 0,
         };
         change(&mut inquiry);
-        (inquiry.conclude(&ring), of_first)
+        inquiry.conclude(ring)
+    }
+
+    #[test]
+    fn a_single_crash_needs_no_look_at_each_arc() {
+        assert!(inquire(&[report(2, 2)], &Lineage::default(), |_| ()).0.proves_all());
+    }
+
+    #[test]
+    fn many_arcs_at_once_get_the_verdicts_of_their_own_holders() {
+        for seed in 0..300 {
+            let mut rng = Rng::new(seed);
+            let nodes = 1..=2 + rng.below(3);
+            let owners = nodes.clone().map(|node| Owner { weight: rng.below(4) as u16, ..owner(node) }).collect();
+            let held = List { epoch: 2, copies: rng.below(3) as u8, owners };
+            let ring = Ring::build(Placement { arcs_log2: 8 }, held.ring_members());
+            let mut reports = Vec::new();
+            let mut unheard = BTreeSet::new();
+            for node in nodes {
+                match rng.below(6) {
+                    0 => reports.push(report(node, node)),
+                    1 => reports.push(Report { bound_ms: [(rng.below(4), 500)].into(), ..report(node, node) }),
+                    2 => reports.push(Report { vouches_for: vec![node, node + 10], ..report(node, node + 10) }),
+                    3 => reports.push(report(node, node + 10)),
+                    4 => _ = unheard.insert(id(node)),
+                    _ => {}
+                }
+            }
+            let evidence = inquire_about(held, &ring, &reports, &Lineage::default(), |inquiry| {
+                inquiry.unheard = unheard;
+                inquiry.is_overdue = seed % 2 == 0;
+            });
+            let evidence = Evidence { awaits_leftovers: false, before_lists: None, ..evidence };
+            let arcs = Vec::from_iter((0..32).map(|_| KeyHash(rng.next_u64())));
+            let stamps = Vec::from_iter((0..32).map(|_| rng.below(4)));
+            let alone = arcs.iter().zip(&stamps).map(|(&arc, &stamp)| {
+                let verdicts = evidence.open_for(stamp).map(|doubted| doubted.verdict(&doubted.holders(arc), stamp));
+                verdicts.max().unwrap_or(Verdict::Proven)
+            });
+            assert_eq!(evidence.verdicts(&arcs, &stamps), Vec::from_iter(alone), "seed {seed}");
+        }
     }
 
     #[test]

@@ -11,6 +11,7 @@ use crate::replica::stored::arcs::{ArcId, Arcs};
 use crate::replica::stored::encoding::Item;
 use crate::replica::stored::past::History;
 use crate::replica::stored::positions::{Bundle, Position};
+use crate::replica::transfer::golden::{MANIFEST, manifest};
 
 const ARC: ArcId = ArcId { group: 21, number: 22 };
 const POSITION: Position = Position { stamp: 23, count: 24 };
@@ -86,4 +87,10 @@ fn each_message_keeps_its_bytes() {
     assert_golden(Message::GiveUp, &[13]);
     assert_golden(Message::Overwritten { arc: ARC, count: 2 }, &[14, 21, 22, 2]);
     assert_golden(Message::Lineage(lineage()), &[&[15], LINEAGE].concat());
+    assert_golden(
+        Message::Manifest { number: 2, bundle: bundle(), is_awaited: true, manifest: manifest() },
+        &[&[16, 2, 0, 1, 25, 23, 24, 1], MANIFEST].concat(),
+    );
+    assert_golden(Message::Adopted { group: 2, number: 3, has_succeeded: true }, &[17, 2, 3, 1]);
+    assert_golden(Message::HurryArcs(2, arcs(3)), &[18, 2, 0, 1, 3]);
 }

@@ -13,6 +13,7 @@ use super::frame::Target;
 use super::lineage::Exchange;
 use super::message::{Message, Receipt, Segment};
 use super::stream::{Inbound, Outbound};
+use super::supplying::OpenManifests;
 use super::waiters::Obstacle;
 use crate::replica::stored::Stored;
 use crate::replica::stored::encoding::decode;
@@ -39,6 +40,7 @@ pub(super) struct Link {
     pub(super) outbound: Outbound,
     pub(super) inbound: Inbound,
     pub(super) lineage: Exchange,
+    pub(super) manifests: OpenManifests,
     /// When the last segment was sent for which there is a receipt.
     pub(super) answered_for: Option<Instant>,
     pub(super) is_full: bool,
@@ -104,6 +106,7 @@ impl Links {
                 outbound: Outbound::default(),
                 inbound: Inbound::default(),
                 lineage: Exchange::default(),
+                manifests: OpenManifests::default(),
                 answered_for: None,
                 is_full: false,
                 is_present: true,
@@ -149,6 +152,11 @@ impl Links {
     /// The longest backlog to a present process, in bytes.
     pub(super) fn backlog_bytes(&self) -> usize {
         self.all.iter().filter(|link| link.is_present).map(|link| link.outbound.backlog_bytes()).max().unwrap_or(0)
+    }
+
+    /// Whether a present process has enough to pull.
+    pub(super) fn are_saturated(&self) -> bool {
+        self.all.iter().any(|link| link.is_present && link.manifests.are_many())
     }
 
     pub(super) fn poll_timeout(&self) -> Option<Instant> {

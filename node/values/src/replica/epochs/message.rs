@@ -9,10 +9,10 @@ use swimring_proto::epochs::{Epoch, EpochId};
 use crate::replica::stored::arcs::{ArcId, Arcs};
 use crate::replica::stored::durability::Step;
 use crate::replica::stored::encoding::{Item, decode, encode_long};
-use crate::replica::stored::entries::Entry;
 use crate::replica::stored::lineage::Lineage;
 use crate::replica::stored::past::History;
 use crate::replica::stored::positions::{Bundle, Position};
+use crate::replica::transfer::Manifest;
 
 /// The first byte of a [`Segment`]. Stores without epochs take it for an unknown request, and answer with an empty body.
 const SEGMENT: u8 = 64;
@@ -117,6 +117,21 @@ pub(super) enum Message<'a> {
     },
     /// Since 0.1.5: all of it in the first frame of a stream, and then its news.
     Lineage(Lineage),
+    /// With `Formats::TRANSFERS`: the receiver shall come to this position. It answers a `Fetch`, or precedes a `Stamp`.
+    Manifest {
+        number: u64,
+        bundle: Bundle,
+        is_awaited: bool,
+        manifest: Manifest,
+    },
+    /// The answer to a `Manifest`.
+    Adopted {
+        group: u16,
+        number: u64,
+        has_succeeded: bool,
+    },
+    /// From an owner: calls wait for these arcs of a `Fetch` or a `Manifest`.
+    HurryArcs(u16, Arcs),
 }
 
 /// What a process tells an owner of itself, once it has stopped confirming for earlier epochs.
@@ -135,9 +150,4 @@ pub(super) struct Report {
     pub(super) history: History,
     /// The positions at which its callers wait.
     pub(super) orphans: BTreeSet<(ArcId, Position)>,
-}
-
-/// An entry for a stream. Its deadline is rounded up, so that no copy expires before the original.
-pub(super) fn item_of<'a>(entry: &'a Entry, value: &'a [u8]) -> Item<'a> {
-    Item::of(entry, value, |at| at.as_nanos().div_ceil(1_000_000))
 }

@@ -118,6 +118,10 @@ impl<W> Epochs<W> {
             && self.chosen.present.owners.iter().all(is_present)
     }
 
+    pub(crate) fn copies_if_current(&self) -> Option<u8> {
+        self.is_current().then_some(self.chosen.present.copies)
+    }
+
     /// Whether this store serves all keys that it owns and that are not missing.
     pub(crate) fn is_complete(&self) -> bool {
         self.is_current() && self.claims.due.is_empty() && self.claims.open.len() == self.claims.missing.len()

@@ -7,7 +7,8 @@ use swimring_membership::{Instance, Instant};
 use swimring_proto::leases::BOUND_FOR;
 
 use super::Epochs;
-use super::claims::Offer;
+use super::adopting::Adoption;
+use super::claims::{Demand, Offer};
 use super::message::{Message, Receipt, Segment};
 use super::stream::Inbound;
 use crate::replica::stored::Stored;
@@ -15,6 +16,7 @@ use crate::replica::stored::arcs::{ArcId, Arcs, GROUPS};
 use crate::replica::stored::encoding::Item;
 use crate::replica::stored::entries::{Change, Edited, Merged, Room};
 use crate::replica::stored::positions::{Bundle, Position, PositionNote, Positions, Replacement};
+use crate::replica::transfer::Priority;
 
 /// A frame while its messages take effect.
 struct Frame {
@@ -35,16 +37,7 @@ impl Frame {
     }
 
     fn change_of<W>(&self, stored: &Stored<W>, item: &Item<'_>) -> Change {
-        let Item { version, writes, copies, is_deleted, key, value, .. } = *item;
-        Change {
-            place: item.key_hash(),
-            content: stored.allocate(key.0, value.0),
-            version,
-            expires: self.expiry_of(item),
-            writes,
-            copies,
-            is_deleted,
-        }
+        stored.change_of(item, self.expiry_of(item))
     }
 }
 
@@ -101,11 +94,7 @@ impl<W> Epochs<W> {
         }
         stored.entries.log.end_step();
         for group in frame.fetched {
-            if self.is_urgent(group) {
-                self.check(frame.now, stored, group);
-            } else {
-                self.claims.due.insert(group);
-            }
+            self.check_soon(frame.now, stored, group);
         }
         Ok(())
     }
@@ -127,6 +116,7 @@ impl<W> Epochs<W> {
             }
             Message::Stamp { group, arcs, kept } => self.apply_stamp(stored, frame, group, arcs, kept),
             Message::Entry(item) => {
+                stored.note_moved(item.key.0.len() + item.value.0.len());
                 let arc = self.positions.arc_of(item.key_hash());
                 if arc.group == frame.receives.0 && frame.receives.1.has(arc.number) {
                     self.merge(now, stored, frame.change_of(stored, &item));
@@ -150,7 +140,23 @@ impl<W> Epochs<W> {
                 self.claims.fetched_by_others.entry(group).or_default().push((from, bundle));
                 self.claims.due.insert(group);
             }
-            Message::Hurry(group) => self.hand_over(stored, group),
+            Message::Hurry(group) => self.hand_over(stored, group, &Demand::of_turn()),
+            Message::HurryArcs(group, awaited) => {
+                self.hurry_pulls(group, &awaited);
+                self.hand_over(stored, group, &Demand { has_turn: false, awaited });
+            }
+            Message::Manifest { manifest, .. } if !manifest.scope.is_valid(stored) => return Err(Malformed::Body),
+            Message::Manifest { number, bundle, is_awaited, manifest } => {
+                let group = manifest.scope.group;
+                let is_awaited = is_awaited || !self.awaited_arcs(group).among(&bundle.arcs).is_empty();
+                let source = self.links[from].process;
+                let want = self.transfers.want(now, stored, source, manifest, Priority::urgent_if(is_awaited));
+                self.claims.adoptions.insert(want, Adoption { from, number, group, bundle });
+                self.adopt_arrivals(now, stored);
+            }
+            Message::Adopted { group, number, has_succeeded } => {
+                self.note_adoption(now, stored, from, group, number, has_succeeded)
+            }
             Message::Fetched(group, bundle) => self.apply_fetched(stored, frame, group, &bundle),
             Message::Claiming(groups) => _ = self.claims.claimed_by.insert(from, groups),
             Message::Awaits(members) => _ = self.claims.awaited_by.insert(from, members),
@@ -246,7 +252,7 @@ impl<W> Epochs<W> {
     /// Prepares for the entries of arcs at another position. Returns the arcs whose entries it wants.
     pub(super) fn make_way(&mut self, stored: &mut Stored<W>, group: u16, position: Position, arcs: &Arcs) -> Arcs {
         let arcs = self.lower_than(group, position, arcs);
-        let kept = if position.is_stamped() { Arcs::default() } else { arcs.clone() };
+        let kept = if position.is_stamped() { Arcs::default() } else { arcs.without(&self.positions.partial(group)) };
         self.positions
             .replace(&mut stored.entries, &Replacement { group, arcs: arcs.clone(), kept, position: Some(position) });
         arcs

@@ -3,14 +3,17 @@
 use std::collections::BTreeSet;
 
 use swimring_membership::{Instant, NodeId};
-use swimring_proto::epochs::{List, Owner};
+use swimring_proto::epochs::Owner;
 use swimring_proto::leases::BOUND_FOR;
 
 use super::Epochs;
-use super::message::{Message, Report, item_of};
+use super::claims::Demand;
+use super::message::{Message, Report};
+use super::supplying::Supply;
 use crate::replica::stored::Stored;
 use crate::replica::stored::arcs::{ArcId, Arcs, GROUPS};
 use crate::replica::stored::durability::SavePolicy;
+use crate::replica::stored::encoding::Item;
 use crate::replica::stored::positions::Bundle;
 
 impl<W> Epochs<W> {
@@ -36,25 +39,17 @@ impl<W> Epochs<W> {
         }
     }
 
+    /// Leaves out the arcs that this store claims itself.
     fn report_positions(&mut self, stored: &Stored<W>) {
-        let own_place = self.own_place();
         for group in 0..GROUPS {
             self.positions.join_equal(group);
             let used = self.positions.used(&stored.entries, group);
-            for bundle in self.positions.group(group) {
-                for (owner, arcs) in bundle.arcs.split_by(|number| self.owner_of(ArcId { group, number })) {
-                    if let Some(place) = owner.and_then(|owner| place_in(&self.chosen.present, owner))
-                        && Some(place) != own_place
-                    {
-                        self.links.send(
-                            place,
-                            &Message::Have {
-                                group,
-                                used: used.among(&arcs),
-                                bundle: Bundle::new(arcs, bundle.position),
-                            },
-                        );
-                    }
+            let own = self.claims.open.get(&group).map(|claim| claim.arcs.clone()).unwrap_or_default();
+            for held in self.positions.group(group) {
+                for (place, arcs) in self.split_by_owner(group, &held.arcs.without(&own)) {
+                    let used = used.among(&arcs);
+                    let bundle = Bundle::new(arcs, held.position);
+                    self.links.send(place.into(), &Message::Have { group, used, bundle });
                 }
             }
         }
@@ -102,12 +97,18 @@ impl<W> Epochs<W> {
     }
 
     /// Sends owners what they have fetched of a group.
-    pub(super) fn hand_over(&mut self, stored: &Stored<W>, group: u16) {
+    pub(super) fn hand_over(&mut self, stored: &Stored<W>, group: u16, demand: &Demand) {
         for (place, Bundle { arcs, position, .. }) in self.claims.fetched_by_others.remove(&group).unwrap_or_default() {
             // The owner may have got them elsewhere, and have stamped them.
             let arcs = arcs.among(&self.positions.arcs_where(group, |held| held == position));
-            self.links.send(place, &Message::Fetched(group, Bundle::new(arcs.clone(), position)));
-            self.send_entries(stored, place, group, &arcs);
+            let Supply { inline, postponed } = self.supply(stored, place, group, &arcs, demand);
+            if !inline.is_empty() {
+                self.links.send(place, &Message::Fetched(group, Bundle::new(inline.clone(), position)));
+                self.send_entries(stored, place, group, &inline);
+            }
+            if !postponed.is_empty() {
+                self.claims.fetched_by_others.entry(group).or_default().push((place, Bundle::new(postponed, position)));
+            }
         }
     }
 
@@ -117,12 +118,8 @@ impl<W> Epochs<W> {
         }
         for entry in stored.entries.group(group.into()) {
             if arcs.has(self.positions.arc_of(entry.place()).number) {
-                self.links.send(place, &Message::Entry(item_of(entry, &entry.whole())));
+                self.links.send(place, &Message::Entry(Item::with_deadline(entry, &entry.whole())));
             }
         }
     }
-}
-
-pub(super) fn place_in(list: &List, node: NodeId) -> Option<usize> {
-    list.owners.binary_search_by_key(&node, |owner| owner.process.node).ok()
 }

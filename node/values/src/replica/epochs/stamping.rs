@@ -6,33 +6,42 @@ use std::collections::BTreeSet;
 use swimring_membership::Instant;
 
 use super::Epochs;
-use super::claims::{Claim, Offer};
+use super::claims::{Claim, Demand, Offer};
 use super::evidence::Verdict;
 use super::message::Message;
-use super::reporting::place_in;
 use crate::replica::stored::Stored;
 use crate::replica::stored::arcs::{ArcId, Arcs};
 use crate::replica::stored::lineage::Lineage;
 use crate::replica::stored::positions::{Bundle, Holders, Position, PositionNote, Replacement};
 
 impl<W> Epochs<W> {
-    pub(super) fn claim(&mut self, now: Instant, stored: &mut Stored<W>, group: u16) {
+    pub(super) fn claim(&mut self, now: Instant, stored: &mut Stored<W>, group: u16, demand: &Demand) {
         if self.claims.evidence.is_none() {
             return;
         }
         let Some(mut claim) = self.claims.open.remove(&group) else { return };
-        let behind = self.fetch_higher(stored, group, &mut claim);
+        let behind = self.fetch_higher(stored, group, &mut claim, &demand.awaited);
         // Arcs that are stamped together make fewer bundles.
-        if !behind.is_empty() && !self.is_urgent(group) {
+        if !behind.is_empty() && demand.awaited.among(&claim.arcs).without(&behind).is_empty() {
             self.claims.open.insert(group, claim);
             return;
         }
         let proven = self.judge(now, stored, group, &claim.arcs.without(&behind));
-        for (holders, arcs) in proven.split_by(|number| self.holders_of(ArcId { group, number })) {
+        let has_entries = !stored.entries.group(group.into()).is_empty();
+        for (holders, arcs) in self.split_by_holders(group, &proven) {
             // Their reports say what they lack.
-            if places(holders).all(|place| self.claims.witnesses.contains(&place)) {
-                self.stamp(now, stored, group, &arcs, holders, &claim.offers);
-                claim.arcs.remove(&arcs);
+            if !places(holders).all(|place| self.claims.witnesses.contains(&place)) {
+                continue;
+            }
+            self.drop_partial(stored, group, &arcs);
+            let mut ready = arcs.clone();
+            for place in places(holders).filter(|_| has_entries) {
+                let lacked = arcs.without(&self.kept_by(place, group, &claim.offers));
+                ready.remove(&self.supply_holder(stored, place, group, &lacked, demand));
+            }
+            if ready == arcs || !ready.among(&demand.awaited).is_empty() {
+                self.stamp(now, stored, group, &ready, holders, &claim.offers);
+                claim.arcs.remove(&ready);
             }
         }
         if !claim.arcs.is_empty() {
@@ -42,7 +51,7 @@ impl<W> Epochs<W> {
     }
 
     /// Asks for the arcs of which a witness has more than this store, and returns them.
-    fn fetch_higher(&mut self, stored: &mut Stored<W>, group: u16, claim: &mut Claim) -> Arcs {
+    fn fetch_higher(&mut self, stored: &mut Stored<W>, group: u16, claim: &mut Claim, awaited: &Arcs) -> Arcs {
         let mut behind = Arcs::default();
         // Of equal offers, the one that was asked stays the first.
         claim.offers.sort_by_key(|offer| Reverse(offer.position));
@@ -61,9 +70,7 @@ impl<W> Epochs<W> {
                 offer.fetched.add(&unasked);
                 self.links.send(offer.from, &Message::Fetch(group, Bundle::new(unasked, offer.position)));
             }
-            if !wanted.is_empty() && self.is_urgent(group) {
-                self.links.send(offer.from, &Message::Hurry(group));
-            }
+            self.hurry(offer.from, group, wanted.among(awaited));
             behind.add(&wanted);
         }
         behind
@@ -83,7 +90,7 @@ impl<W> Epochs<W> {
         let mut lost = BTreeSet::new();
         let mut omissions = BTreeSet::new();
         self.claims.missing.remove(&group);
-        for (verdict, arcs) in arcs.split_by(|number| evidence.verdict(start_of(number), stamp_of(number))) {
+        for (verdict, arcs) in self.split_by_verdict(evidence, group, arcs) {
             // All groups are alike, so one arc of each soon names all members.
             let blamed = || {
                 arcs.iter()
@@ -116,12 +123,13 @@ impl<W> Epochs<W> {
         proven
     }
 
-    fn holders_of(&self, arc: ArcId) -> Holders {
-        let list = &self.chosen.present;
-        let first = self.chosen.ring.owners(self.positions.scheme.division.start_of(arc), usize::from(list.copies) + 1);
-        let mut holders: Holders = std::array::from_fn(|at| Some(place_in(list, first.get(at + 1)?.id)? as u16));
-        holders.sort_unstable();
-        holders
+    /// The arcs of a group at which a holder has this store's position.
+    fn kept_by(&self, place: usize, group: u16, offers: &[Offer]) -> Arcs {
+        let mut kept = Arcs::default();
+        for offer in offers.iter().filter(|offer| offer.from == place && offer.position.is_stamped()) {
+            kept.add(&offer.arcs.among(&self.positions.arcs_where(group, |held| held == offer.position)));
+        }
+        kept
     }
 
     /// From now on, these arcs outrank all that earlier owners have left anywhere.
@@ -136,12 +144,7 @@ impl<W> Epochs<W> {
     ) {
         let step = stored.durability.next_step();
         for place in places(holders) {
-            let mut kept = Arcs::default();
-            for offer in offers.iter().filter(|offer| offer.from == place && offer.position.is_stamped()) {
-                kept.add(
-                    &offer.arcs.among(arcs).among(&self.positions.arcs_where(group, |held| held == offer.position)),
-                );
-            }
+            let kept = self.kept_by(place, group, offers).among(arcs);
             let lacking = arcs.without(&kept);
             self.links.send(place, &Message::Stamp { group, arcs: arcs.clone(), kept });
             self.links[place].outbound.note_step(step);
@@ -149,7 +152,7 @@ impl<W> Epochs<W> {
         }
         let orphans = self.orphans_in(group, arcs);
         let position = Position { stamp: self.epoch(), count: 0 };
-        self.log_stamp(stored, group, arcs, position);
+        self.log_position(stored, group, arcs, position);
         let bundle = self.positions.set(group, arcs, Some(position)).expect("there are arcs to stamp");
         bundle.holders = holders;
         bundle.changed_in = step;
@@ -160,12 +163,13 @@ impl<W> Epochs<W> {
     }
 
     /// Of unstamped arcs, the files may have other entries than the store.
-    fn log_stamp(&self, stored: &mut Stored<W>, group: u16, arcs: &Arcs, position: Position) {
+    pub(super) fn log_position(&self, stored: &mut Stored<W>, group: u16, arcs: &Arcs, position: Position) {
         if !stored.entries.log.is_on() {
             return;
         }
-        let kept = arcs.among(&self.positions.arcs_where(group, Position::is_stamped));
-        let unstamped = arcs.without(&kept);
+        let stamped = self.positions.arcs_where(group, Position::is_stamped);
+        let unstamped = arcs.without(&stamped).without(&self.positions.partial(group));
+        let kept = arcs.without(&unstamped);
         let replacement = Replacement { group, arcs: arcs.clone(), kept, position: Some(position) };
         stored.entries.log.note(group, || PositionNote::Replaced(self.positions.scheme, replacement));
         stored.entries.log_group(group.into(), |key_hash| unstamped.has(self.positions.arc_of(key_hash).number));

@@ -126,11 +126,25 @@ impl<W> Epochs<W> {
             return stored.released.push(caller);
         }
         let callers = self.waiters.unserved.entry(group).or_default();
+        let is_first = callers.iter().all(|(awaited, _)| *awaited != key_hash);
         callers.push((key_hash, caller));
-        if callers.len() == 1 {
+        if is_first {
             self.check(now, stored, group);
         }
         self.waiters.expire_at.get_or_insert(now + WAITS_FOR);
+    }
+
+    /// The arcs of a group for which calls wait, here or at their last owner.
+    pub(super) fn awaited_arcs(&self, group: u16) -> Arcs {
+        let orphans = self.claims.orphans.get(&group).into_iter().flatten();
+        let mut arcs: Arcs = orphans.map(|(_, arc, _)| arc.number).collect();
+        for (key_hash, _) in self.waiters.unserved.get(&group).into_iter().flatten() {
+            match key_hash {
+                Some(key_hash) => arcs.insert(self.positions.arc_of(*key_hash).number),
+                None => return (0..self.positions.scheme.division.arcs_of_group()).collect(),
+            }
+        }
+        arcs
     }
 
     pub(super) fn release_served(&mut self, stored: &mut Stored<W>, group: u16) {

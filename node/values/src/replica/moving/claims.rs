@@ -12,12 +12,14 @@ use super::group_map::GroupMap;
 use super::group_set::GroupSet;
 use super::message::{self, Appended, Cursor, HeldGroup, Items, RequestOptions, Response, Separation};
 use super::peer::{Kind, Peer};
+use super::pulling::prepend_manifests;
 use super::requests::Sent;
-use super::{MESSAGE_BYTES, Moving};
+use super::{MESSAGE_BYTES, Moving, NAMED_BYTES};
 use crate::replica::stored::Stored;
 use crate::replica::stored::cells::{Cells, numbers};
 use crate::replica::stored::encoding::{bytes_of, encode, encode_long};
 use crate::replica::stored::entries::Entry;
+use crate::replica::transfer::INLINE_BYTES_MAX;
 
 mod asking;
 
@@ -259,6 +261,9 @@ impl<W> Moving<W> {
         let Some(claim) = self.claims.open.get_mut(group) else { return stored.released.push(caller) };
         claim.waiting.push(caller);
         let is_first = claim.waiting.len() == 1;
+        if is_first {
+            self.hurry_pulls(group);
+        }
         for (node, peer) in self.peers.iter_mut() {
             if peer.claims.hurry(group) {
                 if is_first {
@@ -343,8 +348,10 @@ impl<W> Moving<W> {
         let mut held = Vec::new();
         let mut items = Items::default();
         let mut bytes = 0;
+        let mut manifests = Vec::new();
+        let mut named_bytes = 0;
         for (group, after) in groups.iter().filter(|(group, _)| usize::from(*group) < self.config.layout.groups()) {
-            if bytes >= MESSAGE_BYTES {
+            if bytes >= MESSAGE_BYTES || named_bytes >= NAMED_BYTES {
                 break;
             }
             // The earlier parts of a group may lack cells that are the claimant's only by this ring.
@@ -372,6 +379,13 @@ impl<W> Moving<W> {
             let entries = stored.entries.group(index).iter().filter(|entry| is_theirs(entry.place()));
             let mut entries: Vec<&Entry> =
                 entries.filter(|entry| after.is_none_or(|after| position(entry) > after)).collect();
+            if view.has_transfers(from) && entries.iter().map(|entry| bytes_of(entry)).sum::<usize>() > INLINE_BYTES_MAX
+            {
+                let cells = entries.drain(..).map(|entry| stored.cell(entry.place())).collect();
+                let manifest = self.transfers.manifest(stored, *group, cells);
+                named_bytes += manifest.bytes;
+                manifests.push(manifest);
+            }
             entries.sort_unstable_by_key(|entry| position(entry));
             let mut more = None;
             for entry in entries {
@@ -403,7 +417,7 @@ impl<W> Moving<W> {
             },
         };
         codec::encode(&appended, &mut response);
-        response
+        prepend_manifests(&manifests, response)
     }
 
     /// Stops serving what now belongs to these nodes, which have returned after a partition. They serve it already, and do not claim it.

@@ -357,14 +357,12 @@ impl<W> Moving<W> {
         let mut items = Items::default();
         let mut bytes = 0;
         let time = stored.time(now);
-        let mut groups = std::mem::take(&mut self.peers.get_mut(&node)?.repairs);
-        let peer = &self.peers[&node];
         'message: while bytes < MESSAGE_BYTES
-            && let Some(group) = groups.pop_first()
+            && let Some(group) = self.peers.get_mut(&node)?.pop_repair()
         {
-            for entry in self.entries_to_repair(stored, peer, group) {
+            for entry in self.entries_to_repair(stored, &self.peers[&node], group) {
                 if !items.is_empty() && bytes + bytes_of(entry) > self.config.message_bytes_max {
-                    groups.insert(group);
+                    self.peers.get_mut(&node)?.push_compared(group);
                     break 'message;
                 }
                 let key = stored.entries.key_number(entry.content().key());
@@ -375,7 +373,6 @@ impl<W> Moving<W> {
             sent.groups.push(group);
         }
         let peer = self.peers.get_mut(&node)?;
-        peer.repairs = groups;
         for entry in &sent.entries {
             peer.sent.insert(entry.key, entry.version);
         }
@@ -383,7 +380,7 @@ impl<W> Moving<W> {
     }
 
     /// The entries of a group that a holder lacks, and that are not on their way to it.
-    fn entries_to_repair<'a>(&self, stored: &'a Stored<W>, peer: &Peer, group: u16) -> Vec<&'a Entry> {
+    pub(super) fn entries_to_repair<'a>(&self, stored: &'a Stored<W>, peer: &Peer, group: u16) -> Vec<&'a Entry> {
         let is_lacked = |entry: &&Entry| {
             let lacks = entry.copies() > 0 && !entry.is_at(peer.id) && stored.access(entry.place()) == Access::Served;
             lacks && self.holders(entry.place(), entry.copies()).contains(&peer.process.node)
@@ -502,6 +499,11 @@ impl<W> Moving<W> {
         refused: &[u32],
         outdated: &[u32],
     ) {
+        if sent.kind == Kind::Repair && refused.is_empty() {
+            let held =
+                sent.entries.iter().filter_map(|entry| stored.entries.get_by_number(entry.group.into(), entry.key));
+            stored.note_moved(held.map(bytes_of).sum());
+        }
         let mut unneeded = Vec::new();
         for (entry, number) in sent.entries.iter().zip(0..) {
             if refused.binary_search(&number).is_ok() {

@@ -16,6 +16,7 @@ use crate::replica::outages::silent_seeds::Seeds;
 use crate::replica::stored::encoding::{Item, encode, encode_long};
 use crate::replica::stored::entries::{Base, Entry, Lacked};
 use crate::replica::stored::past::History;
+use crate::replica::transfer::Manifest;
 
 /// Where a claimant continues to read a group: after the entry with this key hash and version.
 pub type Cursor = (u64, u64);
@@ -40,6 +41,8 @@ pub(crate) enum Request<'a> {
     Edits { time: u64, items: Vec<Item<'a>>, bases: Vec<(u32, Base)> },
     /// Has the receiver finished?
     Barrier(Question),
+    /// With `Formats::TRANSFERS`: the receiver shall keep the entries of these manifests. Which does it lack?
+    Compare { time: u64, manifests: Vec<Manifest> },
 }
 
 /// The answer to a request.

@@ -13,6 +13,7 @@ use super::requests::Sent;
 use super::siblings::Family;
 use crate::replica::stored::encoding::encode;
 use crate::replica::stored::{Access, Stored, VersionRef};
+use crate::replica::transfer::PREFILL_BYTES_MIN;
 
 /// About how many entries one offer names.
 const OFFERED_MAX: usize = 8_192;
@@ -22,8 +23,23 @@ const LATER: Duration = Duration::from_millis(50);
 /// a "later". Then they leave in one message, and the owner has usually made its copies.
 const PAUSE_PER_PEER: Duration = Duration::from_millis(15);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
+/// How soon after it has taken its files a joiner usually begins to prefill, and takes keys after that.
+const PREFILL_EXPECTED_WITHIN: Duration = Duration::from_secs(2);
 
 impl<W> Moving<W> {
+    pub(crate) fn expect_prefill(&mut self, now: Instant) {
+        self.prefill_expected_until = now + PREFILL_EXPECTED_WITHIN;
+    }
+
+    /// The owners would tell a joiner to drop the very entries that it is about to need.
+    fn postpones_offers(&mut self, now: Instant, stored: &Stored<W>) -> bool {
+        let joins = self.view.as_ref().and_then(|view| view.own.as_ref()).is_some_and(|own| own.joins);
+        if joins && self.transfers.prefill_progress().is_some() {
+            self.expect_prefill(now);
+        }
+        joins && now < self.prefill_expected_until && stored.entries.bytes() >= PREFILL_BYTES_MIN
+    }
+
     pub(super) fn offer_pause(&self) -> Duration {
         (PAUSE_PER_PEER * self.peers.len() as u32).min(PAUSE_MAX)
     }
@@ -106,6 +122,10 @@ impl<W> Moving<W> {
             self.requests.note_ready_at(end_of_pause, node);
             return None;
         }
+        if self.postpones_offers(now, stored) {
+            self.requests.note_ready_at(now + LATER, node);
+            return None;
+        }
         let mut sent = self.sent(now, node, Kind::Offer);
         let mut entries = Vec::new();
         let mut groups = std::mem::take(&mut self.peers.get_mut(&node)?.offers);
@@ -151,9 +171,10 @@ impl<W> Moving<W> {
         // The numbers of the keys in that group, by key hash and version.
         let mut held: BTreeMap<(KeyHash, u64), u64> = BTreeMap::new();
         let mut in_flight = BTreeSet::new();
-        // The answer to a claim may say that the process has an entry, after it was told to drop it.
+        // The answer to a claim or a comparison may say that the process has an entry, after it was told to drop it.
         let claims = self.requests.in_flight().filter(|sent| sent.to == from.node).flat_map(|sent| &sent.claims);
-        let claimed: BTreeSet<u16> = claims.map(|asked| asked.group).collect();
+        let compared = self.peers.get(&from.node).into_iter().flat_map(|peer| &peer.comparisons.in_flight);
+        let claimed: BTreeSet<u16> = claims.map(|asked| asked.group).chain(compared.copied()).collect();
         for (key_hash, version) in entries {
             let key_hash = KeyHash(*key_hash);
             let group = stored.group(key_hash);

@@ -8,6 +8,7 @@ use swimring_membership::{Instance, Instant};
 use super::barrier::Stage;
 use super::changes::Changes;
 use super::claims::Seniority;
+use super::comparing::Comparisons;
 use super::group_set::GroupSet;
 use super::hold_off::HoldOff;
 use super::message::{self, Cursor};
@@ -126,6 +127,7 @@ pub(super) struct Peer {
     pub(super) is_able: bool,
     /// Whether its release takes the edits of collections instead of whole values.
     pub(super) takes_edits: bool,
+    pub(super) has_transfers: bool,
     /// Whether it has said that it has saved values from before this store began.
     pub(super) has_earlier_values: bool,
     pub(super) seniority: Seniority,
@@ -136,6 +138,7 @@ pub(super) struct Peer {
     pub(super) changes: Changes,
     /// The groups with entries that it should have and may not have.
     pub(super) repairs: BTreeSet<u16>,
+    pub(super) comparisons: Comparisons,
     /// The groups with entries that it owns, and that this node has to offer.
     pub(super) offers: BTreeSet<u16>,
     /// The groups with entries that it has asked for after an offer, and may not have yet.
@@ -172,12 +175,14 @@ impl Peer {
             coverage: Some(Coverage::ALL),
             is_able: true,
             takes_edits: false,
+            has_transfers: false,
             has_earlier_values: false,
             seniority: Seniority::Unknown,
             claims: PeerClaims::default(),
             groups_per_claim: 2_048,
             changes: Changes::default(),
             repairs: BTreeSet::new(),
+            comparisons: Comparisons::default(),
             offers: BTreeSet::new(),
             wanted: BTreeSet::new(),
             unneeded: BTreeMap::new(),

@@ -8,14 +8,18 @@ use swimring_membership::{Backoff, Instance, Instant, NodeId};
 
 use super::Moving;
 use super::claims::{AskedGroup, Seniority};
+use super::comparing::ComparedEntries;
 use super::conflicts::Source;
 use super::delays::deduct_delay;
 use super::message::{self, Appended, Request, Response};
 use super::peer::Kind;
+use super::pulling::split_manifests;
 use super::window::Window;
+use crate::replica::stored::encoding::decode;
 use crate::replica::stored::entries::PeerId;
 use crate::replica::stored::requests::{Outgoing, RequestOutcome};
 use crate::replica::stored::{Stored, VersionRef};
+use crate::replica::transfer::Named;
 
 /// How long to wait after a request has failed. It doubles with each further failure.
 pub(super) const RETRY_AFTER: Duration = Duration::from_millis(50);
@@ -39,6 +43,8 @@ pub(super) struct Sent {
     pub(super) entries: Vec<VersionRef>,
     /// The groups of these entries. For repairs and offers, they have to be looked at again after a failure.
     pub(super) groups: Vec<u16>,
+    /// For a comparison: the entries of each group.
+    pub(super) compared: Vec<ComparedEntries>,
     /// The round of the barrier.
     pub(super) round: u64,
 }
@@ -104,6 +110,10 @@ impl Requests {
     /// Answers may still arrive, so later requests get other ids.
     pub(super) fn emptied(self) -> Self {
         Self { last_id: self.last_id, ..Self::default() }
+    }
+
+    pub(super) fn get(&self, id: u64) -> Option<&Sent> {
+        self.in_flight.get(&id)
     }
 
     pub(super) fn last_id(&self) -> u64 {
@@ -178,9 +188,13 @@ impl<W> Moving<W> {
                     self.requests.held_back.insert(node);
                     None
                 }
+                Kind::Claim if self.peers[&node].claims.has_unsent() && self.transfers.disk.is_behind(now, stored) => {
+                    self.requests.note_ready_at(now + RETRY_AFTER, node);
+                    None
+                }
                 Kind::UrgentClaim | Kind::Claim => self.claim_request(now, stored, node, kind),
                 Kind::Change | Kind::LargeChange => self.change_request(now, stored, node, kind),
-                Kind::Repair => self.repair_request(now, stored, node),
+                Kind::Repair => self.repair_or_comparison(now, stored, node),
                 Kind::Offer => self.offer_request(now, stored, node),
                 Kind::Barrier => self.barrier_request(now, stored, node),
             };
@@ -201,18 +215,37 @@ impl<W> Moving<W> {
             claims: Vec::new(),
             entries: Vec::new(),
             groups: Vec::new(),
+            compared: Vec::new(),
             round: self.barrier.round(),
         }
     }
 
     /// Handles the answer to a request.
     pub(crate) fn handle_answer(&mut self, now: Instant, stored: &mut Stored<W>, id: u64, answer: RequestOutcome<'_>) {
+        if let RequestOutcome::Body(body) = answer
+            && let Some((manifests, body)) = split_manifests(body)
+            && self.await_entries(now, stored, id, manifests, body)
+        {
+            return;
+        }
+        self.end_request(now, stored, id, answer, &[]);
+    }
+
+    /// `named`: the entries of the answer's manifests.
+    pub(super) fn end_request(
+        &mut self,
+        now: Instant,
+        stored: &mut Stored<W>,
+        id: u64,
+        answer: RequestOutcome<'_>,
+        named: &[Named],
+    ) {
         let Some(sent) = self.requests.remove(now, id) else { return };
         if sent.kind.can_wait() && matches!(answer, RequestOutcome::Body(_)) {
             self.requests.window.note_answer(now, sent.to, now.since(sent.at));
         }
         let from = self.peers.get(&sent.to).filter(|peer| peer.id == sent.peer).map(|peer| peer.process);
-        self.apply_answer(now, stored, sent, answer);
+        self.apply_answer(now, stored, sent, answer, named);
         if let Some(from) = from
             && matches!(answer, RequestOutcome::Body(_))
         {
@@ -221,7 +254,14 @@ impl<W> Moving<W> {
         self.assert_invariants(stored);
     }
 
-    fn apply_answer(&mut self, now: Instant, stored: &mut Stored<W>, sent: Sent, answer: RequestOutcome<'_>) {
+    fn apply_answer(
+        &mut self,
+        now: Instant,
+        stored: &mut Stored<W>,
+        sent: Sent,
+        answer: RequestOutcome<'_>,
+        named: &[Named],
+    ) {
         let peers = self.peers.len() as u32;
         let Some(peer) = self.peers.get_mut(&sent.to).filter(|peer| peer.id == sent.peer) else { return };
         peer.note_answered(sent.kind);
@@ -241,6 +281,10 @@ impl<W> Moving<W> {
             RequestOutcome::Body(body) if sent.kind == Kind::Barrier => {
                 return self.handle_barrier_answer(now, stored, &sent, body);
             }
+            RequestOutcome::Body(body) if !sent.compared.is_empty() => {
+                return self.note_findings(now, stored, &sent, decode(body).ok());
+            }
+            RequestOutcome::Failed if !sent.compared.is_empty() => return self.note_findings(now, stored, &sent, None),
             // It keeps nothing, and has nothing to give.
             RequestOutcome::Body([]) if !sent.claims.is_empty() => {
                 let groups = sent.claims.iter().map(|asked| message::HeldGroup::empty(asked.group)).collect();
@@ -291,6 +335,9 @@ impl<W> Moving<W> {
                 for item in &items {
                     // What this store refuses stays with the other process, which offers it again.
                     _ = self.merge(now, stored, item, source);
+                }
+                for named in named {
+                    _ = self.merge_named(now, stored, *named, source);
                 }
                 self.take_claimed(now, stored, &sent, groups, !appended.has_other_ring);
             }
@@ -376,6 +423,7 @@ impl<W> Moving<W> {
             Request::Copy { time, items } => self.handle_copies(now, stored, from, time, &items, &[]),
             Request::Offer { time, entries } => self.handle_offers(now, stored, from, time, &entries),
             Request::Edits { time, items, bases } => self.handle_copies(now, stored, from, time, &items, &bases),
+            Request::Compare { time, manifests } => self.handle_comparison(now, stored, from, time, manifests),
             Request::Barrier(question) => self.handle_barrier_question(now, stored, from, &question),
         }
     }

@@ -49,6 +49,11 @@ impl<'a> Item<'a> {
         !self.is_deleted && self.ttl_ms != Some(0)
     }
 
+    /// Its `ttl_ms` is a deadline by this node's clock. That is rounded up, so that no copy expires before the original.
+    pub(crate) fn with_deadline(entry: &'a Entry, value: &'a [u8]) -> Self {
+        Self::of(entry, value, |at| at.as_nanos().div_ceil(1_000_000))
+    }
+
     /// An entry with this value. `ttl_ms` says how it expires.
     pub(crate) fn of(entry: &'a Entry, value: &'a [u8], ttl_ms: impl FnOnce(Instant) -> u64) -> Self {
         Self {

@@ -1,5 +1,7 @@
 //! Under epochs: how far a store is in the history of each arc that it has, and the notes that tell its files.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 use swimring_proto::epochs::Epoch;
 use swimring_ring::KeyHash;
@@ -78,11 +80,13 @@ pub(crate) struct Positions {
     pub(crate) scheme: Scheme,
     /// The bundles of a group have no arc in common.
     groups: Box<[Vec<Bundle>]>,
+    /// By group: the arcs without a position that have some entries from a transfer. The files have the same ones.
+    partial: BTreeMap<u16, Arcs>,
 }
 
 impl Positions {
     pub(crate) fn new(scheme: Scheme) -> Self {
-        Self { scheme, groups: vec![Vec::new(); GROUPS.into()].into() }
+        Self { scheme, groups: vec![Vec::new(); GROUPS.into()].into(), partial: BTreeMap::new() }
     }
 
     pub(crate) fn arc_of(&self, key_hash: KeyHash) -> ArcId {
@@ -117,13 +121,40 @@ impl Positions {
         arcs
     }
 
+    pub(crate) fn partial(&self, group: u16) -> Arcs {
+        self.partial.get(&group).cloned().unwrap_or_default()
+    }
+
+    /// Clears the arcs in the files, unless they are partial already. A node without keys leaves dropped arcs there.
+    pub(crate) fn add_partial(&mut self, entries: &mut Entries, group: u16, arcs: &Arcs) {
+        let arcs = arcs.without(&self.partial(group));
+        if !arcs.is_empty() {
+            self.partial.entry(group).or_default().add(&arcs);
+            let replacement = Replacement { group, arcs, kept: Arcs::default(), position: None };
+            entries.log.note(group, || PositionNote::Replaced(self.scheme, replacement));
+        }
+    }
+
     /// Returns the new bundle.
     pub(crate) fn set(&mut self, group: u16, arcs: &Arcs, position: Option<Position>) -> Option<&mut Bundle> {
+        if let Some(partial) = self.partial.get_mut(&group) {
+            partial.remove(arcs);
+        }
         let bundles = &mut self.groups[usize::from(group)];
-        bundles.retain_mut(|bundle| {
+        // An epoch takes arcs from the first few bundles, and adds many behind them.
+        let mut left = arcs.clone();
+        let mut at = 0;
+        while !left.is_empty()
+            && let Some(bundle) = bundles.get_mut(at)
+        {
+            left.remove(&bundle.arcs);
             bundle.arcs.remove(arcs);
-            !bundle.arcs.is_empty()
-        });
+            if bundle.arcs.is_empty() {
+                bundles.remove(at);
+            } else {
+                at += 1;
+            }
+        }
         bundles.push(Bundle::new(arcs.clone(), position.filter(|_| !arcs.is_empty())?));
         bundles.last_mut()
     }
@@ -131,6 +162,10 @@ impl Positions {
     /// Joins the bundles of a group that have the same position. Only for those that get no more writes.
     pub(crate) fn join_equal(&mut self, group: u16) {
         let bundles = &mut self.groups[usize::from(group)];
+        // The next epoch needs about as much room as the last one.
+        if bundles.capacity() > 4 * bundles.len() {
+            bundles.shrink_to_fit();
+        }
         bundles.sort_unstable_by_key(|bundle| bundle.position);
         bundles.dedup_by(|next, first| {
             let is_equal = next.position == first.position;
@@ -139,7 +174,6 @@ impl Positions {
             }
             is_equal
         });
-        bundles.shrink_to_fit();
     }
 
     /// The arcs of a group that have entries.
@@ -199,9 +233,8 @@ impl Positions {
             all.len(),
             "an arc has one position"
         );
-        assert!(
-            entries.group(group.into()).iter().all(|entry| all.has(self.arc_of(entry.place()).number)),
-            "each entry has a position"
-        );
+        let partial = self.partial(group);
+        assert!(partial.among(&all).is_empty(), "a partial arc has no position");
+        assert!(self.used(entries, group).without(&all).without(&partial).is_empty(), "other entries have a position");
     }
 }

@@ -46,6 +46,7 @@ pub(crate) struct PresentMember {
     /// Whether its release knows collections, and takes their edits instead of whole values.
     pub(crate) has_collections: bool,
     pub(crate) knows_lineage: bool,
+    pub(crate) has_transfers: bool,
 }
 
 #[derive(Debug)]
@@ -95,6 +96,7 @@ impl PresentMember {
             has_weight: record.profile().weight > 0,
             has_collections: record.formats().contains(Formats::COLLECTIONS),
             knows_lineage: record.formats().contains(Formats::LINEAGE),
+            has_transfers: record.formats().contains(Formats::TRANSFERS),
         }
     }
 }
@@ -142,6 +144,19 @@ impl ClusterView {
     /// Whether this very process is among the others, and not another one of its node.
     pub(crate) fn has_other(&self, process: Instance) -> bool {
         self.others.get(&process.node).is_some_and(|other| other.process == process)
+    }
+
+    pub(crate) fn has_transfers(&self, process: Instance) -> bool {
+        self.others.get(&process.node).is_some_and(|other| other.process == process && other.has_transfers)
+    }
+
+    pub(crate) fn is_owner(&self, node: NodeId) -> bool {
+        self.ring.members().binary_search_by_key(&node, |member| member.id).is_ok()
+    }
+
+    pub(crate) fn owners_with_transfers(&self) -> impl Iterator<Item = Instance> {
+        let owners = self.ring.members().iter().filter_map(|member| self.others.get(&member.id));
+        owners.filter(|owner| owner.has_transfers).map(|owner| owner.process)
     }
 
     pub(crate) fn lapses(&self) -> u64 {

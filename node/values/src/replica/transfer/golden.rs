@@ -1,0 +1,45 @@
+//! The bytes of transfers, and the fingerprints of entries. They never change.
+
+use swimring_membership::codec::Slice;
+
+use super::manifest::{Manifest, Scope, Unit};
+use super::message::{Change, Listing, Piece, PieceRequest, PrefillState, Request};
+use super::tests::Store;
+use crate::golden::assert_golden;
+use crate::replica::stored::arcs::Arcs;
+
+const SCOPE: &[u8] = &[2, 3, 0, 1, 4, 5, 6];
+pub(in crate::replica) const MANIFEST: &[u8] = &[2, 3, 0, 1, 4, 5, 6, 2, 0, 7, 8, 1, 9, 10, 11, 12];
+
+pub(in crate::replica) fn manifest() -> Manifest {
+    let scope = Scope { revision: 2, group: 3, cells: Arcs::from_iter([4]), large_from_bytes: 5, buckets: 6 };
+    Manifest { scope, units: [(Unit::Bucket(7), 8), (Unit::Large(9), 10)].into(), checksum: 11, bytes: 12 }
+}
+
+#[test]
+fn requests_and_answers_keep_their_bytes() {
+    let wanted = vec![(manifest().scope, [Unit::Bucket(7)].into())];
+    let request = Request::Piece(PieceRequest { pull: 20, number: 21, bytes_max: 22, wanted });
+    assert_golden(request, &[&[0, 20, 21, 22, 1], SCOPE, &[1, 0, 7]].concat());
+    let change = Change::ReceiverJoins { weight: 2, zone: Some("z".into()) };
+    assert_golden(Request::List { change, first_group: 3 }, &[1, 0, 2, 1, 1, b'z', 3]);
+    assert_golden(Change::SourceLeaves, &[1]);
+    assert_eq!(Request::Prefill.encode(), [65, 2]);
+
+    assert_golden(Piece { time: 2, clock_ms: 3, is_last: true, bytes: Slice(&[4]) }, &[2, 3, 1, 1, 4]);
+    let listing = Listing { time: 20, manifests: vec![manifest()], next_group: Some(21) };
+    assert_golden(listing, &[&[20, 1], MANIFEST, &[1, 21]].concat());
+    assert_golden([PrefillState::Reached { group: 2 }, PrefillState::Done], &[0, 2, 1]);
+}
+
+#[test]
+fn entries_keep_their_units_and_fingerprints() {
+    let mut store = Store::new(1);
+    store.put(1, 2, b"short");
+    store.put(3, 4, &[5; 2_000]);
+    let units = Vec::from_iter(store.manifest().units);
+    assert_eq!(
+        units,
+        [(Unit::Bucket(0), 0x70dc_e425_05bb_25b2), (Unit::Large(0x4d1b_c3ea_47fb_6303), 0x2431_02ce_26a4_0528)]
+    );
+}

@@ -1,0 +1,111 @@
+//! Which entries of a store another one will have to keep after a planned change.
+//!
+//! A joiner gets each entry from its owner. The successors of a leaver get theirs from the leaver, which has them all.
+
+use std::collections::BTreeMap;
+
+use swimring_membership::{Instance, Instant, NodeId};
+use swimring_ring::{Ranking, RingMember};
+
+use super::message::{Change, Listing};
+use super::{PREFILL_BYTES_MIN, Transfers};
+use crate::replica::stored::Stored;
+use crate::replica::stored::arcs::Arcs;
+use crate::replica::stored::entries::Entry;
+use crate::replica::stored::view::ClusterView;
+
+/// A listing ends after so many entries were looked at, or so many bytes named.
+const ENTRIES_MAX: usize = 4_096;
+const BYTES_MAX: usize = 4 << 20;
+
+/// How many copies the entries of a store have.
+#[derive(Copy, Clone, Debug)]
+pub(crate) enum Replication {
+    ByEntry,
+    Uniform(u8),
+}
+
+/// The cells of a group that each node gains.
+pub(super) type Receivers = BTreeMap<NodeId, Arcs>;
+
+/// The placement before and after a change.
+struct Forecast<'a> {
+    view: &'a ClusterView,
+    next: Ranking,
+    replication: Replication,
+}
+
+impl Transfers {
+    pub(super) fn list<W>(
+        &mut self,
+        now: Instant,
+        stored: &Stored<W>,
+        to: Instance,
+        change: Change,
+        first_group: u16,
+        replication: Replication,
+    ) -> Option<Listing> {
+        let view = stored.view.as_ref().filter(|_| stored.entries.bytes() >= PREFILL_BYTES_MIN)?;
+        let mut members = view.ring.members().to_vec();
+        match change.clone() {
+            Change::ReceiverJoins { weight, zone } => {
+                members.retain(|member| member.id != to.node);
+                members.push(RingMember { id: to.node, weight, zone });
+            }
+            Change::SourceLeaves => members.retain(|member| member.id != stored.config.me),
+        }
+        let forecast = Forecast { view, next: view.ring.ranking_of(members), replication };
+
+        let mut groups = first_group..stored.config.layout.groups() as u16;
+        let mut manifests = Vec::new();
+        let mut looked_at = 0;
+        let mut bytes = 0;
+        while looked_at < ENTRIES_MAX
+            && bytes < BYTES_MAX
+            && let Some(group) = groups.next()
+        {
+            let entries = stored.entries.group(group.into());
+            looked_at += entries.len();
+            let cells = if change == Change::SourceLeaves {
+                let receivers = self.successors.as_mut()?.receivers.entry(group);
+                receivers.or_insert_with(|| forecast.receivers(stored, entries.iter())).get(&to.node).cloned()
+            } else {
+                let owned = entries.iter().filter(|entry| view.owned.has(entry.place()));
+                forecast.receivers(stored, owned).remove(&to.node)
+            };
+            if let Some(cells) = cells {
+                let manifest = self.manifest(stored, group, cells);
+                bytes += manifest.bytes;
+                manifests.push(manifest);
+            }
+        }
+        Some(Listing { time: stored.time(now), manifests, next_group: groups.next() })
+    }
+}
+
+impl Forecast<'_> {
+    /// The first entry of a cell decides for all.
+    fn receivers<'a, W>(&self, stored: &Stored<W>, entries: impl Iterator<Item = &'a Entry>) -> Receivers {
+        let mut receivers = Receivers::new();
+        let mut seen = Arcs::default();
+        for entry in entries {
+            let cell = stored.cell(entry.place());
+            if seen.has(cell) {
+                continue;
+            }
+            seen.insert(cell);
+            let copies = match self.replication {
+                Replication::ByEntry => entry.copies(),
+                Replication::Uniform(copies) => copies,
+            };
+            let replicas = usize::from(copies) + 1;
+            let present = self.view.ring.owners(entry.place(), replicas);
+            for next in self.next.owners(entry.place(), replicas) {
+                if present.iter().all(|replica| replica.id != next.id) {
+                    receivers.entry(next.id).or_default().insert(cell);
+                }
+            }
+        }
+        receivers
+    }
+}

@@ -1,0 +1,168 @@
+//! How a future replica *scans* the stores that have its entries, before the ring changes.
+//!
+//! Clients keep writing meanwhile. So a long pass is followed by another one, for as long as each pulls much less.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use swimring_membership::{Instance, Instant};
+use swimring_ring::RingMember;
+
+use super::message::{Change, Listing, PrefillState, Request};
+use super::{Priority, SILENCE_MAX, Share, Transfers};
+use crate::replica::stored::Stored;
+use crate::replica::stored::arcs::GROUPS;
+use crate::replica::stored::view::ClusterView;
+
+/// Most sources that are scanned at once.
+const SCANNED_MAX: usize = 16;
+/// Few writes happen during a shorter pass.
+const REPEATED_AFTER: Duration = Duration::from_millis(250);
+/// Pieces also wait for the disk, so a scan that has begun has more patience.
+const STALL_MAX: Duration = Duration::from_secs(5);
+
+#[derive(Debug, Default)]
+pub(super) struct Scans(BTreeMap<Instance, Scan>);
+
+#[derive(Debug)]
+struct Scan {
+    change: Change,
+    /// `None`: the pass has listed all groups.
+    next_group: Option<u16>,
+    is_asking: bool,
+    is_done: bool,
+    /// When it gives up, unless the source answers. `None` while it waits for its turn.
+    deadline: Option<Instant>,
+    pass_began: Instant,
+    pulled_bytes: usize,
+    pulled_in_last_pass: Option<usize>,
+}
+
+impl Transfers {
+    /// Gets what this node will keep once it is in the ring as `me`.
+    pub(crate) fn prefill_own(&mut self, now: Instant, view: &ClusterView, me: &RingMember) {
+        for source in view.owners_with_transfers() {
+            self.scans.begin(now, source, Change::ReceiverJoins { weight: me.weight, zone: me.zone.clone() });
+        }
+        self.note_activity(now);
+    }
+
+    pub(super) fn poll_scan<W>(&mut self, now: Instant, stored: &Stored<W>) -> Option<(Instance, Request)> {
+        let has_room = stored.entries.fits_with_half_reserve(self.staging.size());
+        for (source, scan) in self.scans.0.iter_mut().filter(|(_, scan)| !scan.is_done).take(SCANNED_MAX) {
+            if scan.next_group.is_none() && !self.pulls.has_work_at(*source) {
+                scan.end_pass(now);
+            }
+            scan.is_done |= !has_room;
+            scan.deadline.get_or_insert(now + SILENCE_MAX);
+            let may_ask = !scan.is_done && !scan.is_asking && !self.pulls.has_backlog_at(*source);
+            if may_ask && let Some(first_group) = scan.next_group {
+                scan.is_asking = true;
+                return Some((*source, Request::List { change: scan.change.clone(), first_group }));
+            }
+        }
+        None
+    }
+
+    pub(super) fn handle_listing<W>(
+        &mut self,
+        now: Instant,
+        stored: &mut Stored<W>,
+        from: Instance,
+        listing: Option<Listing>,
+    ) {
+        let Some(scan) = self.scans.0.get_mut(&from).filter(|scan| !scan.is_done) else { return };
+        scan.is_asking = false;
+        let Some(Listing { time, manifests, next_group }) = listing else {
+            scan.is_done = true;
+            return;
+        };
+        scan.next_group = next_group;
+        scan.deadline = Some(now + STALL_MAX);
+        stored.clock.hear(now, time);
+        for manifest in manifests {
+            self.want(now, stored, from, manifest, Priority::Background);
+        }
+    }
+}
+
+impl Scans {
+    /// Begins a scan unless the source has one, and returns how far that is.
+    pub(super) fn begin(&mut self, now: Instant, source: Instance, change: Change) -> PrefillState {
+        let scan = self.0.entry(source).or_insert_with(|| Scan::new(now, change.clone()));
+        if scan.change != change {
+            *scan = Scan::new(now, change);
+        }
+        scan.state()
+    }
+
+    pub(super) fn follow(&mut self, view: &ClusterView) {
+        self.0.retain(|source, _| view.has_other(*source) && view.is_owner(source.node));
+    }
+
+    pub(super) fn note_piece(&mut self, now: Instant, source: Instance, bytes: usize) {
+        if let Some(scan) = self.0.get_mut(&source) {
+            scan.pulled_bytes += bytes;
+            scan.deadline = Some(now + STALL_MAX);
+        }
+    }
+
+    pub(super) fn handle_timeout(&mut self, now: Instant) {
+        for scan in self.0.values_mut() {
+            scan.is_done |= scan.deadline.is_some_and(|deadline| deadline <= now);
+        }
+    }
+
+    pub(super) fn has_work(&self) -> bool {
+        self.0.values().any(|scan| !scan.is_done)
+    }
+
+    pub(super) fn progress_of_join(&self) -> Option<Share> {
+        progress_of(self.0.values().filter(|scan| scan.change != Change::SourceLeaves).map(Scan::state))
+    }
+}
+
+/// `None` once all are done.
+pub(super) fn progress_of(states: impl Iterator<Item = PrefillState>) -> Option<Share> {
+    let mut share = Share::default();
+    for state in states {
+        share.total += u64::from(GROUPS);
+        share.done += u64::from(match state {
+            PrefillState::Reached { group } => group.min(GROUPS - 1),
+            PrefillState::Done => GROUPS,
+        });
+    }
+    (share.done < share.total).then_some(share)
+}
+
+impl Scan {
+    fn new(now: Instant, change: Change) -> Self {
+        Self {
+            change,
+            next_group: Some(0),
+            is_asking: false,
+            is_done: false,
+            deadline: None,
+            pass_began: now,
+            pulled_bytes: 0,
+            pulled_in_last_pass: None,
+        }
+    }
+
+    fn end_pass(&mut self, now: Instant) {
+        let pulled = std::mem::take(&mut self.pulled_bytes);
+        let converges = self.pulled_in_last_pass.replace(pulled).is_none_or(|before| pulled < before / 2);
+        let was_long = now.since(self.pass_began) >= REPEATED_AFTER && pulled >= super::pulls::PIECE_BYTES_MAX;
+        self.is_done = !(converges && was_long);
+        self.next_group = Some(0);
+        self.pass_began = now;
+    }
+
+    fn state(&self) -> PrefillState {
+        if self.is_done {
+            return PrefillState::Done;
+        }
+        let in_first_pass = self.next_group.filter(|_| self.pulled_in_last_pass.is_none());
+        PrefillState::Reached { group: in_first_pass.unwrap_or(GROUPS) }
+    }
+}

@@ -1,0 +1,103 @@
+//! The sender's side of pulls: which entries each one still gets. An entry is read when its piece is asked for.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
+
+use swimring_membership::codec::{self, Slice};
+use swimring_membership::{Instance, Instant};
+
+use super::Transfers;
+use super::manifest::{Named, Scope, Unit};
+use super::message::{Piece, PieceRequest};
+use super::pulls::PIECE_BYTES_MAX;
+use crate::replica::stored::encoding::{Item, encode_long};
+use crate::replica::stored::{Stored, VersionRef};
+
+const KEPT_FOR: Duration = Duration::from_secs(20);
+
+#[derive(Debug, Default)]
+pub(super) struct Shipments {
+    /// By the receiver and the id of its pull.
+    open: BTreeMap<(Instance, u64), Shipment>,
+    pub(super) revision: u64,
+}
+
+#[derive(Debug, Default)]
+struct Shipment {
+    unread: VecDeque<VersionRef>,
+    /// Encoded items, and how many of their bytes are sent.
+    encoded: Vec<u8>,
+    sent_bytes: usize,
+    next_piece: u32,
+    asked_at: Instant,
+}
+
+impl Transfers {
+    /// Refuses all pulls for the manifests so far, because the store may drop their entries.
+    pub(crate) fn void_manifests(&mut self) {
+        self.shipments.open.clear();
+        self.shipments.revision += 1;
+    }
+}
+
+impl Shipments {
+    /// `None` if the pull is unknown or void, or if the request is a repetition.
+    pub(super) fn next_piece<W>(
+        &mut self,
+        now: Instant,
+        stored: &mut Stored<W>,
+        to: Instance,
+        request: PieceRequest,
+    ) -> Option<Vec<u8>> {
+        let mut shipment = match self.open.remove(&(to, request.pull)) {
+            Some(shipment) if shipment.next_piece == request.number => shipment,
+            None if request.number == 0 => self.begin(stored, &request.wanted)?,
+            _ => return None,
+        };
+        let bytes_max = request.bytes_max.min(PIECE_BYTES_MAX);
+        shipment.read(stored, bytes_max);
+        let unsent = &shipment.encoded[shipment.sent_bytes..];
+        let bytes = &unsent[..unsent.len().min(bytes_max)];
+        let is_last = bytes.len() == unsent.len() && shipment.unread.is_empty();
+        let piece = Piece { time: stored.time(now), clock_ms: now.as_millis(), is_last, bytes: Slice(bytes) };
+        let answer = encode_long(&piece, 0, bytes.len());
+        stored.note_moved(bytes.len());
+        if !is_last {
+            shipment.sent_bytes += bytes.len();
+            shipment.next_piece += 1;
+            shipment.asked_at = now;
+            self.open.insert((to, request.pull), shipment);
+        }
+        Some(answer)
+    }
+
+    fn begin<W>(&self, stored: &Stored<W>, wanted: &[(Scope, BTreeSet<Unit>)]) -> Option<Shipment> {
+        let mut shipment = Shipment::default();
+        for (scope, units) in wanted {
+            if scope.revision != self.revision || !scope.is_valid(stored) {
+                return None;
+            }
+            let entries = scope.entries(stored).filter(|entry| units.contains(&scope.unit_of(entry)));
+            shipment.unread.extend(entries.map(|entry| Named::of(stored, entry).version));
+        }
+        Some(shipment)
+    }
+
+    pub(super) fn expire(&mut self, now: Instant) {
+        self.open.retain(|_, shipment| now < shipment.asked_at + KEPT_FOR);
+    }
+}
+
+impl Shipment {
+    /// Encodes entries until so many bytes are unsent.
+    fn read<W>(&mut self, stored: &Stored<W>, bytes: usize) {
+        while self.encoded.len() - self.sent_bytes < bytes
+            && let Some(VersionRef { group, key, .. }) = self.unread.pop_front()
+        {
+            self.encoded.drain(..std::mem::take(&mut self.sent_bytes));
+            if let Some(entry) = stored.entries.get_by_number(group.into(), key) {
+                codec::encode(&Item::with_deadline(entry, &entry.whole()), &mut self.encoded);
+            }
+        }
+    }
+}
