@@ -63,12 +63,13 @@ fn protocol_code_uses_no_clock_randomness_or_socket() {
 
 #[test]
 fn no_import_runs_upwards_between_the_parts_of_the_replica() {
-    let parts: [(&str, &[&str]); 5] = [
+    let parts: [(&str, &[&str]); 6] = [
         ("stored", &[]),
         ("outages", &["stored"]),
-        ("epochs", &["stored"]),
+        ("transfer", &["stored"]),
+        ("epochs", &["stored", "transfer"]),
         ("saving", &["stored", "outages"]),
-        ("moving", &["stored", "outages"]),
+        ("moving", &["stored", "transfer", "outages"]),
     ];
     for (part, below) in parts {
         let folder = root().join("node/values/src/replica").join(part);

@@ -41,7 +41,8 @@ fn a_scan_lists_a_large_tag_in_pages_while_keys_change_and_move() {
         assert_eq!(talk(&a, &format!("MSET {} v", keys.join(" v "))), "+OK");
     }
     let mut cursor = "0".to_owned();
-    for page in 0.. {
+    let mut page = 0;
+    loop {
         let count = if page < 5 { 10 } else { 1_500 };
         let reply = talk(&a, &format!("SCAN {cursor} COUNT {count}"));
         let mut words = reply.split(' ').filter(|word| !word.starts_with(['*', '$']));
@@ -54,7 +55,10 @@ fn a_scan_lists_a_large_tag_in_pages_while_keys_change_and_move() {
         if cursor == "0" {
             break;
         }
-        assert_eq!(talk(&a, &format!("DEL {}\nSET {{t}}new{page} v", names[0])), ":1 +OK");
+        // The groups beside the tag have no keys.
+        let Some(listed) = names.first() else { continue };
+        assert_eq!(talk(&a, &format!("DEL {listed}\nSET {{t}}new{page} v")), ":1 +OK");
+        page += 1;
         if page == 2 {
             b.stop();
         }

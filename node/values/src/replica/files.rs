@@ -146,6 +146,7 @@ impl<W> Replica<W> {
 
     /// Confirms nothing more, so that the last batch can say that the files are complete.
     pub(crate) fn close(&mut self) {
+        self.stored.entries.log_deferred(usize::MAX);
         if let Mode::Epochs(epochs, _) = &mut self.mode {
             epochs.close(&mut self.stored);
         }

@@ -69,8 +69,9 @@ mod window;
 /// About how many bytes of entries one message carries.
 const MESSAGE_BYTES: usize = 128 << 10;
 
-/// About how many bytes of entries the manifests of one message name.
+/// About how many bytes and entries the manifests of one message name.
 const NAMED_BYTES: usize = 512 << 10;
+const NAMED_ENTRIES: usize = 512;
 /// The shortest limit for messages with which stores can talk to each other: offers of many entries take up to half of it.
 pub const MESSAGE_BYTES_MAX_MIN: usize = 1 << 20;
 

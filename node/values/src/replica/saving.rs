@@ -34,6 +34,8 @@ const REWRITE_BATCH_BYTES_MIN: usize = 4 << 20;
 /// The same if replies wait for each batch. A disk of 20 MB/s takes 50 ms for it.
 const AWAITED_BATCH_BYTES_MIN: usize = 1 << 20;
 
+/// How many bytes of deferred entries one batch gets.
+const DEFERRED_BATCH_BYTES: usize = 8 << 20;
 /// How long the files keep what has moved to other nodes. These have it in memory only at first.
 const KEPT_FOR: Duration = Duration::from_secs(3);
 
@@ -138,8 +140,12 @@ impl Saving {
         copies: u8,
     ) -> Option<Batch> {
         stored.entries.log_removal_of_moved(now, KEPT_FOR);
-        let rewritten = self.rewrite.map(|rewrite| rewrite.group == stored.config.layout.groups());
-        if rewritten == Some(true) {
+        // The earlier files go with the last batch of a rewrite.
+        let ends_rewrite = self.rewrite.is_some_and(|rewrite| rewrite.group == stored.config.layout.groups());
+        stored.entries.log_deferred(if ends_rewrite { usize::MAX } else { DEFERRED_BATCH_BYTES });
+        let has_all = stored.entries.log.deferred.is_empty();
+        let rewritten = self.rewrite.map(|_| ends_rewrite);
+        if ends_rewrite {
             stored.entries.log.is_rewriting = true;
             stored.entries.log_moved(now);
             stored.entries.log.is_rewriting = false;
@@ -150,7 +156,7 @@ impl Saving {
         }
         let at = stored.time(now).max(stored.versions.last());
         self.is_exact &= !std::mem::take(&mut stored.entries.log.has_omitted);
-        if self.is_exact && stored.past.has_caught_up && stored.owns_keys() {
+        if has_all && self.is_exact && stored.past.has_caught_up && stored.owns_keys() {
             self.complete_until = at;
         }
         self.forget_members(now, stored, outages, copies);
@@ -167,7 +173,7 @@ impl Saving {
         }
         let file_time_ms = now.as_millis().wrapping_add(self.clock_offset_ms?);
         let written = Moment { time: at, time_of_day_ms: time_of_day.as_millis() as u64, file_time_ms };
-        if !stored.entries.log.has_gap {
+        if has_all && !stored.entries.log.has_gap {
             self.logged_until = at;
         }
         let coverage = Coverage { until: self.logged_until, ..stored.past.coverage.unwrap_or_default() };

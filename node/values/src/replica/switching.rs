@@ -94,6 +94,7 @@ impl<W> Replica<W> {
         let Mode::Moving(moving) = &mut self.mode else { return };
         let stored = &mut self.stored;
         stored.entries.log_removal_of_moved(now, Duration::ZERO);
+        stored.entries.log_deferred(usize::MAX);
         stored.entries.log.has_positions = true;
         let mut epochs = Epochs::new(stored, Arc::clone(view), Arc::clone(chosen), self.switch.last_request);
         epochs.wanted_copies = self.switch.wanted_copies;

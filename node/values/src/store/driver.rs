@@ -80,7 +80,13 @@ impl Store {
     pub(super) async fn send_requests(self, calls: Arc<Calls>) {
         let mut in_flight = FuturesUnordered::new();
         let mut cork = None;
+        let mut worked = Duration::ZERO;
         loop {
+            // Without this, tokio would look at the sockets only after dozens of such steps.
+            if worked >= TURN {
+                drop(cork.take());
+                tokio::task::yield_now().await;
+            }
             let next_answer = poll_fn(|context| {
                 // The first poll of a request queues its call.
                 let answered = in_flight.poll_next_unpin(context);
@@ -107,6 +113,7 @@ impl Store {
             }
             in_flight.extend(std::iter::from_fn(|| replica.poll_request(now)).map(|request| send(&calls, request)));
             self.release(now, held);
+            worked = calls.clock.now().since(now);
         }
     }
 

@@ -14,7 +14,7 @@ use super::message::{self, Appended, Cursor, HeldGroup, Items, RequestOptions, R
 use super::peer::{Kind, Peer};
 use super::pulling::prepend_manifests;
 use super::requests::Sent;
-use super::{MESSAGE_BYTES, Moving, NAMED_BYTES};
+use super::{MESSAGE_BYTES, Moving, NAMED_BYTES, NAMED_ENTRIES};
 use crate::replica::stored::Stored;
 use crate::replica::stored::cells::{Cells, numbers};
 use crate::replica::stored::encoding::{bytes_of, encode, encode_long};
@@ -350,8 +350,9 @@ impl<W> Moving<W> {
         let mut bytes = 0;
         let mut manifests = Vec::new();
         let mut named_bytes = 0;
+        let mut named_entries = 0;
         for (group, after) in groups.iter().filter(|(group, _)| usize::from(*group) < self.config.layout.groups()) {
-            if bytes >= MESSAGE_BYTES || named_bytes >= NAMED_BYTES {
+            if bytes >= MESSAGE_BYTES || named_bytes >= NAMED_BYTES || named_entries >= NAMED_ENTRIES {
                 break;
             }
             // The earlier parts of a group may lack cells that are the claimant's only by this ring.
@@ -381,6 +382,7 @@ impl<W> Moving<W> {
                 entries.filter(|entry| after.is_none_or(|after| position(entry) > after)).collect();
             if view.has_transfers(from) && entries.iter().map(|entry| bytes_of(entry)).sum::<usize>() > INLINE_BYTES_MAX
             {
+                named_entries += entries.len();
                 let cells = entries.drain(..).map(|entry| stored.cell(entry.place())).collect();
                 let manifest = self.transfers.manifest(stored, *group, cells);
                 named_bytes += manifest.bytes;

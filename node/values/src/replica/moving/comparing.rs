@@ -11,7 +11,7 @@ use super::message::Request;
 use super::peer::{Kind, Peer};
 use super::requests::{RETRY_AFTER, Sent};
 use super::siblings::Family;
-use super::{MESSAGE_BYTES, Moving, NAMED_BYTES};
+use super::{MESSAGE_BYTES, Moving, NAMED_BYTES, NAMED_ENTRIES};
 use crate::replica::stored::encoding::{bytes_of, encode};
 use crate::replica::stored::entries::Entry;
 use crate::replica::stored::{Stored, VersionRef};
@@ -20,6 +20,8 @@ use crate::replica::transfer::{Comparison, INLINE_BYTES_MAX, Manifest, Named, Pr
 /// A holder that lacks more of one group pulls it in pieces. Its owner asks again after a pause.
 const PUSHED_BYTES_MAX: usize = 1 << 20;
 const PAUSE_FOR_PULL: Duration = Duration::from_millis(500);
+/// A comparison waits while its holder has so many, or repairs, in flight. Calls queue behind their CPU time.
+const IN_FLIGHT_MAX: u8 = 2;
 /// Most groups that one request looks at.
 const GROUPS_MAX: usize = 1_024;
 
@@ -92,6 +94,9 @@ impl<W> Moving<W> {
                 return Some(repair);
             }
             let peer = self.peers.get(&node).filter(|peer| !peer.repairs.is_empty())?;
+            if peer.in_flight(Kind::Repair) >= IN_FLIGHT_MAX {
+                return None;
+            }
             if now < peer.comparisons.paused_until {
                 self.requests.note_ready_at(peer.comparisons.paused_until, node);
                 return None;
@@ -107,7 +112,9 @@ impl<W> Moving<W> {
         let mut manifests = Vec::new();
         let mut small = Vec::new();
         let mut bytes = 0;
+        let mut entries = 0;
         while bytes < NAMED_BYTES
+            && entries < NAMED_ENTRIES
             && manifests.len() + small.len() < GROUPS_MAX
             && let Some(group) = self.peers.get_mut(&node)?.repairs.pop_first()
         {
@@ -127,6 +134,7 @@ impl<W> Moving<W> {
             sent.compared.push(lacked.iter().map(in_unit).collect());
             sent.groups.push(group);
             bytes += manifest.bytes;
+            entries += lacked.len();
             manifests.push(manifest);
         }
         let peer = self.peers.get_mut(&node)?;
@@ -219,7 +227,7 @@ impl<W> Moving<W> {
         self.pulled_repairs.0.remove(&(from.node, group));
         // The cells may also have entries that this node need not keep.
         self.checks.add(now + RETRY_AFTER, group);
-        match matched.into_iter().try_for_each(|named| self.merge_named(now, stored, named, source)) {
+        match self.merge_named(now, stored, &matched, source) {
             Ok(()) => Finding::Lacks(lacked),
             Err(_) => Finding::Lacks(manifest.units.into_keys().collect()),
         }

@@ -273,10 +273,16 @@ impl<W> Moving<W> {
         let bytes_max = if kind == Kind::Change { SMALL_BYTES_MAX } else { MESSAGE_BYTES };
         let time = stored.time(now);
         let entries = &stored.entries;
-        let peer = self.peers.get_mut(&node)?;
         while bytes < bytes_max
-            && let Some((group, changes)) = peer.changes.begin(kind)
+            && let Some((group, changes)) = self.peers.get_mut(&node)?.changes.begin(kind)
         {
+            let is_needless = changes.iter().all(|change| self.is_needless_spare(stored, node, change));
+            let peer = self.peers.get_mut(&node)?;
+            if is_needless {
+                peer.changes.end(group);
+                continue;
+            }
+            let first_of_group = sent.entries.len();
             // The latest version counts: earlier ones need not be sent.
             let latest = |change: &VersionRef| entries.get_by_number(group.into(), change.key);
             let length = changes.iter().filter_map(latest).map(|entry| peer.bytes_of(entry)).sum::<usize>();
@@ -314,8 +320,9 @@ impl<W> Moving<W> {
             if is_too_long {
                 break;
             }
+            let room = self.config.message_bytes_max.saturating_sub(bytes);
+            bytes += self.add_siblings(stored, &mut sent, &mut items, first_of_group, room);
         }
-        bytes += self.add_siblings(stored, &mut sent, &mut items, self.config.message_bytes_max.saturating_sub(bytes));
         let request = items.request(now, time, bytes, self.outages.apart_since(node))?;
         for change in &collections {
             self.set_follows(stored, change, sent.peer, true);
@@ -325,15 +332,26 @@ impl<W> Moving<W> {
         Some((sent, request))
     }
 
-    /// Adds to a message of changes the siblings that its receiver lacks. Returns their bytes, at most `room`.
+    /// Whether the holders have confirmed a change while its spare copy was queued. With its siblings, that could fill a busy link.
+    fn is_needless_spare(&self, stored: &Stored<W>, node: NodeId, change: &VersionRef) -> bool {
+        let is_spare = |entry: &Entry| {
+            stored.access(entry.place()) == Access::Served
+                && !self.holders(entry.place(), entry.copies()).contains(&node)
+        };
+        !self.awaited.has(change.key)
+            && stored.entries.get_by_number(change.group.into(), change.key).is_some_and(is_spare)
+    }
+
+    /// Adds the siblings that the receiver lacks of the items from `first` on. Returns their bytes, at most `room`.
     fn add_siblings<'a>(
         &mut self,
         stored: &'a Stored<W>,
         sent: &mut Sent,
         items: &mut Items<'a>,
+        first: usize,
         room: usize,
     ) -> usize {
-        let changed: SmallVec<[&Entry; 16]> = items.entries().collect();
+        let changed: SmallVec<[&Entry; 16]> = items.entries_from(first).collect();
         let siblings = self.lacked_siblings(stored, sent.to, &changed, room);
         let peer = self.peers.get_mut(&sent.to).expect("requests go to peers");
         for entry in siblings.iter().copied() {

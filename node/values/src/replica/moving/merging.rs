@@ -5,6 +5,7 @@ use std::panic::RefUnwindSafe;
 use std::time::Duration;
 
 use swimring_membership::Instant;
+use swimring_membership::codec::Slice;
 
 use super::Moving;
 use super::conflicts::{Rival, Source};
@@ -21,6 +22,14 @@ pub trait Merger: Send + Sync + RefUnwindSafe + std::fmt::Debug {
     fn merge(&self, map: &str, earlier: &[u8], later: &[u8]) -> Option<Vec<u8>>;
 }
 
+fn version_of<W>(stored: &Stored<W>, item: &Item<'_>) -> VersionRef {
+    VersionRef {
+        group: stored.group(item.key_hash()),
+        key: stored.entries.key_number(item.key.0),
+        version: item.version,
+    }
+}
+
 impl<W> Moving<W> {
     /// Takes an entry of another process if it is newer than what this node has.
     pub(super) fn merge(
@@ -30,6 +39,39 @@ impl<W> Moving<W> {
         item: &Item<'_>,
         source: Source,
     ) -> Result<Merged, Full> {
+        let merged = self.weigh(now, stored, item, source)?;
+        if merged == Merged::Newer {
+            let expires = item.ttl_ms.map(|ttl| now + Duration::from_millis(ttl));
+            self.take_newer(now, stored, stored.change_of(item, expires))?;
+        }
+        self.note_merged(now, stored, version_of(stored, item), merged, source);
+        Ok(merged)
+    }
+
+    /// Like [`merge`](Self::merge), for an entry that has its memory already.
+    pub(super) fn merge_staged(
+        &mut self,
+        now: Instant,
+        stored: &mut Stored<W>,
+        staged: Change,
+        source: Source,
+    ) -> Result<(), Full> {
+        let Change { place, ref content, version, expires, writes, copies, is_deleted } = staged;
+        let ttl_ms = expires.map(|at| at.since(now).as_millis() as u64);
+        let key = Slice(content.key());
+        let value = Slice(content.value());
+        let item = Item { place: place.0, version, writes, copies, is_deleted, ttl_ms, key, value };
+        let version = version_of(stored, &item);
+        let merged = self.weigh(now, stored, &item, source)?;
+        if merged == Merged::Newer {
+            self.take_newer(now, stored, staged)?;
+        }
+        self.note_merged(now, stored, version, merged, source);
+        Ok(())
+    }
+
+    /// Does all of a merge, except that it does not store an item which is newer.
+    fn weigh(&mut self, now: Instant, stored: &mut Stored<W>, item: &Item<'_>, source: Source) -> Result<Merged, Full> {
         if item.key.0.len() > usize::from(u16::MAX) {
             return Err(Full);
         }
@@ -74,20 +116,30 @@ impl<W> Moving<W> {
                     Some(item.version),
                 );
             }
-            let content = stored.allocate(key, value);
-            let expires = item.ttl_ms.map(|ttl| now + Duration::from_millis(ttl));
-            let Item { version, writes, copies, is_deleted, .. } = *item;
-            stored.take(now, Change { place: key_hash, content, version, expires, writes, copies, is_deleted })?;
-            stored.release_watchers(key_hash);
         }
+        Ok(merged)
+    }
+
+    fn take_newer(&mut self, now: Instant, stored: &mut Stored<W>, change: Change) -> Result<(), Full> {
+        let key_hash = change.place;
+        stored.take(now, change)?;
+        stored.release_watchers(key_hash);
+        Ok(())
+    }
+
+    fn note_merged(
+        &mut self,
+        now: Instant,
+        stored: &mut Stored<W>,
+        version: VersionRef,
+        merged: Merged,
+        source: Source,
+    ) {
         if merged != Merged::Older
             && let Some(from) = source.holder
         {
-            let group = stored.group(key_hash);
-            let key = stored.entries.key_number(key);
-            self.note_confirmed(now, stored, VersionRef { group, key, version: item.version }, from);
+            self.note_confirmed(now, stored, version, from);
         }
-        Ok(merged)
     }
 
     /// Like [`merge`](Self::merge), for an item whose value is edits. Refuses them if this node has an earlier version than they apply to.

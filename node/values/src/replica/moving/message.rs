@@ -133,8 +133,8 @@ impl<'a> Items<'a> {
         self.entries.push((entry, lacked.map_or_else(|| entry.whole(), |lacked| lacked.edits[..].into())));
     }
 
-    pub(super) fn entries(&self) -> impl Iterator<Item = &'a Entry> {
-        self.entries.iter().map(|(entry, _)| *entry)
+    pub(super) fn entries_from(&self, first: usize) -> impl Iterator<Item = &'a Entry> {
+        self.entries[first..].iter().map(|(entry, _)| *entry)
     }
 
     pub(super) fn last(&self) -> Option<&'a Entry> {

@@ -16,7 +16,7 @@ use crate::replica::stored::{Access, Stored, VersionRef};
 use crate::replica::transfer::PREFILL_BYTES_MIN;
 
 /// About how many entries one offer names.
-const OFFERED_MAX: usize = 8_192;
+const OFFERED_MAX: usize = 2_048;
 /// How long to wait after an owner has said "later".
 const LATER: Duration = Duration::from_millis(50);
 /// After a new ring, almost each node has offers for each other one. They wait for so long for each peer, up to a limit, and again after
@@ -223,8 +223,9 @@ impl<W> Moving<W> {
     }
 
     pub(super) fn note_verdicts(&mut self, now: Instant, stored: &mut Stored<W>, sent: &Sent, verdicts: &[Verdict]) {
-        // A full message says little about the next one.
-        if verdicts.contains(&Verdict::Later) && verdicts.len() < OFFERED_MAX {
+        // A few of a full message say little about the next one.
+        let postponed = verdicts.iter().filter(|verdict| **verdict == Verdict::Later).count();
+        if postponed > 0 && verdicts.len() < OFFERED_MAX || postponed > OFFERED_MAX / 2 {
             self.peers.get_mut(&sent.to).expect("answers of former peers are dropped").offers_paused_at = now;
         }
         let mut unneeded = Vec::new();

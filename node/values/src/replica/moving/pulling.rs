@@ -3,17 +3,19 @@
 
 use std::collections::BTreeMap;
 
-use swimring_membership::codec::{self, Slice};
+use swimring_membership::codec;
 use swimring_membership::{Instance, Instant};
 
 use super::Moving;
 use super::conflicts::Source;
 use crate::replica::stored::Stored;
-use crate::replica::stored::encoding::{Item, encode};
-use crate::replica::stored::entries::{Change, Entry, Full};
+use crate::replica::stored::encoding::encode;
+use crate::replica::stored::entries::{Entry, Full};
 use crate::replica::stored::requests::RequestOutcome;
 use crate::replica::transfer::{Arrival, Manifest, Named, Priority, WantId};
 
+/// The rest of a larger `{tag}` is saved in later batches.
+const LOGGED_AT_ONCE_BYTES: usize = 1 << 20;
 /// The first byte of an answer with manifests. These follow, and then the usual answer.
 const WITH_MANIFESTS: u8 = 65;
 
@@ -104,26 +106,31 @@ impl<W> Moving<W> {
         staged.max(held).map_or(is_deleted, |latest| latest >= version.version)
     }
 
-    /// Has the effect of a message with this entry.
+    /// Has the effect of a message with these entries. Fails if the store has refused any.
     pub(super) fn merge_named(
         &mut self,
         now: Instant,
         stored: &mut Stored<W>,
-        named: Named,
-        mut source: Source,
+        named: &[Named],
+        source: Source,
     ) -> Result<(), Full> {
-        let Some(staged) = self.transfers.staging.take(named.version) else {
-            if let Some(holder) = source.holder {
-                self.note_confirmed(now, stored, named.version, holder);
-            }
-            return Ok(());
-        };
-        let Change { place, content, version, expires, writes, copies, is_deleted } = staged;
-        source.holder.take_if(|_| version != named.version.version);
-        let ttl_ms = expires.map(|at| at.since(now).as_millis() as u64);
-        let key = Slice(content.key());
-        let value = Slice(content.value());
-        let item = Item { place: place.0, version, writes, copies, is_deleted, ttl_ms, key, value };
-        stored.log_beyond_limit(|stored| self.merge(now, stored, &item, source)).map(drop)
+        let mut outcome = Ok(());
+        let mut bytes_by_key_hash = BTreeMap::new();
+        for Named { version, .. } in named {
+            let Some(staged) = self.transfers.staging.take(*version) else {
+                if let Some(holder) = source.holder {
+                    self.note_confirmed(now, stored, *version, holder);
+                }
+                continue;
+            };
+            let bytes = bytes_by_key_hash.entry(staged.place).or_insert(0);
+            stored.entries.log.defers = *bytes > LOGGED_AT_ONCE_BYTES;
+            *bytes += staged.content.bytes();
+            let holder = source.holder.filter(|_| staged.version == version.version);
+            let merge = |stored: &mut Stored<W>| self.merge_staged(now, stored, staged, Source { holder, ..source });
+            outcome = stored.log_beyond_limit(merge).and(outcome);
+        }
+        stored.entries.log.defers = false;
+        outcome
     }
 }

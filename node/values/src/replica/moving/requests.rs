@@ -336,9 +336,7 @@ impl<W> Moving<W> {
                     // What this store refuses stays with the other process, which offers it again.
                     _ = self.merge(now, stored, item, source);
                 }
-                for named in named {
-                    _ = self.merge_named(now, stored, *named, source);
-                }
+                _ = self.merge_named(now, stored, named, source);
                 self.take_claimed(now, stored, &sent, groups, !appended.has_other_ring);
             }
             Response::Copied { refused, outdated, .. } => {

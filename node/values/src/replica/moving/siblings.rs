@@ -53,32 +53,25 @@ pub(super) fn siblings_of<'a>(
 }
 
 impl<W> Moving<W> {
-    /// The siblings that a node needs besides these changed entries, in at most `room` bytes.
+    /// The siblings that a node needs besides these changed entries of one group, in at most `room` bytes.
     pub(super) fn lacked_siblings<'a>(
         &self,
         stored: &'a Stored<W>,
         node: NodeId,
         changed: &[&Entry],
-        mut room: usize,
+        room: usize,
     ) -> Vec<&'a Entry> {
         let peer = &self.peers[&node];
-        let mut siblings = Vec::new();
-        for changed in changed.chunk_by(|one, next| stored.group(one.place()) == stored.group(next.place())) {
-            let group = stored.group(changed[0].place());
-            let may_be_behind =
-                self.checks.is_pending(group) || peer.repairs.contains(&group) || peer.in_flight(Kind::Repair) > 0;
-            let is_spare = |entry: &&Entry| !self.holders(entry.place(), entry.copies()).contains(&node);
-            // Otherwise it lacks none, so ordinary writes do not pay for the search.
-            if may_be_behind || changed.iter().any(is_spare) {
-                let lacked = stored.entries.unknown_at(group.into(), peer.id);
-                let is_served = |entry: &&Entry| stored.serving.has(entry.place());
-                for sibling in siblings_of(changed, lacked.filter(is_served), room) {
-                    room -= bytes_of(sibling);
-                    siblings.push(sibling);
-                }
-            }
+        let Some(group) = changed.first().map(|entry| stored.group(entry.place())) else { return Vec::new() };
+        let may_be_behind =
+            self.checks.is_pending(group) || peer.repairs.contains(&group) || peer.in_flight(Kind::Repair) > 0;
+        let is_spare = |entry: &&Entry| !self.holders(entry.place(), entry.copies()).contains(&node);
+        // It lacks none then, so ordinary writes do not pay for the search.
+        if !may_be_behind && !changed.iter().any(is_spare) {
+            return Vec::new();
         }
-        siblings
+        let lacked = stored.entries.unknown_at(group.into(), peer.id);
+        siblings_of(changed, lacked.filter(|entry| stored.serving.has(entry.place())), room)
     }
 
     /// Drops versions that their owner does not need here, unless a sibling has to stay. Returns the groups in which some are kept.

@@ -9,6 +9,7 @@ use swimring_membership::codec::{self, Slice};
 use swimring_ring::KeyHash;
 
 use super::GROUPS_LOG2;
+use super::collection::Kind;
 use super::encoding::{Item, encode};
 use super::entries::Entry;
 use super::entries::open::Base;
@@ -70,6 +71,9 @@ pub(crate) struct Log {
     /// Whether a rewrite is adding records, and how many bytes it has added. These do not count as changes, so a group of any size fits.
     pub(crate) is_rewriting: bool,
     rewritten_bytes: usize,
+    /// Whether entries are only noted in `deferred`, and follow in later batches. For the bulk of a large `{tag}`, without epochs.
+    pub(crate) defers: bool,
+    pub(crate) deferred: VecDeque<(KeyHash, Box<[u8]>)>,
     /// Where blocks end in `bytes`.
     ends: Vec<usize>,
     /// The group of the last record. A block ends only between groups, so it has a transaction as a whole.
@@ -124,7 +128,11 @@ impl Log {
     }
 
     pub(super) fn put(&mut self, entry: &Entry) {
-        if let Some(offset) = self.clock_offset_ms {
+        let Some(offset) = self.clock_offset_ms else { return };
+        // The edits of a collection need their base in the files.
+        if self.defers && Kind::of(entry.content().value()).is_none() {
+            self.deferred.push_back((entry.place(), entry.content().key().into()));
+        } else {
             self.push(entry.place(), &Record::Put(item(entry, &entry.whole(), offset)));
         }
     }

@@ -5,7 +5,7 @@ use swimring_ring::KeyHash;
 
 use super::pulls::PIECE_BYTES_MAX;
 use super::*;
-use crate::replica::StoreConfig;
+use crate::replica::stored::StoreConfig;
 use crate::replica::stored::arcs::Arcs;
 use crate::replica::stored::cells::Layout;
 use crate::replica::stored::durability::SavePolicy;

@@ -6,9 +6,8 @@ use std::time::Duration;
 use swimring_membership::Instant;
 use swimring_ring::KeyHash;
 
-use super::content::Content;
 use super::group::Group;
-use super::{Change, Entries, Entry, KeyValue};
+use super::{Change, Entries, Entry};
 use crate::replica::stored::encoding::bytes_of;
 
 impl Entries {
@@ -36,6 +35,21 @@ impl Entries {
         for entry in &self.groups[group].entries[positions] {
             self.log.put(entry);
         }
+    }
+
+    /// Logs [deferred](crate::replica::stored::log::Log::defers) entries as they are now, about so many bytes of them.
+    pub(crate) fn log_deferred(&mut self, bytes: usize) {
+        let until = self.log.len().saturating_add(bytes);
+        self.log.is_rewriting = true;
+        while self.log.len() < until
+            && let Some((key_hash, key)) = self.log.deferred.pop_front()
+        {
+            let group = &self.groups[self.group_of(key_hash)];
+            if let Some(at) = group.position(self.key_number(&key), &key) {
+                self.log.put(&group.entries[at]);
+            }
+        }
+        self.log.is_rewriting = false;
     }
 
     /// Logs the removal of the entries that have moved to other nodes at least `age` ago, and have not come back.
@@ -70,13 +84,7 @@ impl Entries {
         self.schedule(group, next_expiry);
         let change = |entry: Entry| {
             self.count(&entry, -1);
-            let expires = entry.expires();
-            let Entry { key_hash, version, writes, copies, is_deleted, .. } = entry;
-            let content = match entry.content {
-                Content::Flat(content) => content,
-                Content::Open(_) => KeyValue::new(entry.content.key(), &entry.whole()),
-            };
-            Change { place: key_hash, content, version, expires, writes, copies, is_deleted }
+            entry.into_change()
         };
         entries.into_iter().map(change).collect()
     }
