@@ -36,6 +36,8 @@ const AWAITED_BATCH_BYTES_MIN: usize = 1 << 20;
 
 /// How many bytes of deferred entries one batch gets.
 const DEFERRED_BATCH_BYTES: usize = 8 << 20;
+/// A rewrite has to repeat what has just moved, in one batch. So a compaction waits until that is little.
+const MOVED_BYTES_MAX: usize = 8 << 20;
 /// How long the files keep what has moved to other nodes. These have it in memory only at first.
 const KEPT_FOR: Duration = Duration::from_secs(3);
 
@@ -76,7 +78,8 @@ impl Saving {
 
     /// Whether only a rewrite can bring the files up to date. `is_large`: they are much larger than the entries.
     pub(crate) fn needs_rewrite<W>(&self, stored: &Stored<W>, is_large: bool) -> bool {
-        let is_wanted = stored.owns_keys() && (is_large || !self.is_exact);
+        let would_shrink = is_large && !stored.entries.log.keeps_moved_above(MOVED_BYTES_MAX);
+        let is_wanted = stored.owns_keys() && (would_shrink || !self.is_exact);
         self.rewrite.is_none() && (is_wanted || stored.entries.log.has_gap)
     }
 

@@ -164,6 +164,12 @@ impl Log {
         }
     }
 
+    /// Whether entries of more than so many bytes have moved, and still have to be in the files.
+    pub(crate) fn keeps_moved_above(&self, bytes: usize) -> bool {
+        let mut moved = self.moved_earlier.iter().flat_map(|(_, entries)| entries).chain(&self.moved);
+        moved.try_fold(bytes, |left, entry| left.checked_sub(entry.bytes())).is_none()
+    }
+
     /// Takes entries that have moved at least `age` ago.
     pub(super) fn poll_moved(&mut self, now: Instant, age: Duration) -> Option<Vec<Entry>> {
         self.date_moved(now);
