@@ -27,6 +27,8 @@ pub(super) struct OwnLineage {
     names: BTreeSet<String>,
     /// The entries with earlier stamps are in files that this process has set aside.
     set_aside_in: Epoch,
+    /// All stamps in the files that it has taken are earlier. 0 once they are set aside.
+    files_stamped_before: Epoch,
     pub(super) notice_at: Option<Instant>,
 }
 
@@ -48,6 +50,7 @@ pub(super) struct Exchange {
 impl<W> Epochs<W> {
     /// Continues the lineages of the files that the store has taken, which are given by the names of their nodes.
     pub(crate) fn continue_lineages(&mut self, stored: &mut Stored<W>, saved: BTreeMap<String, Lineage>) {
+        self.lineage.files_stamped_before = self.followed + 1;
         let began_after = saved.values().map(|lineage| lineage.began_after).min().unwrap_or(self.epoch());
         let known = &mut self.lineage.known;
         for lineage in saved.values() {
@@ -67,6 +70,7 @@ impl<W> Epochs<W> {
     pub(crate) fn set_files_aside(&mut self, stored: &mut Stored<W>) {
         stored.durability.is_overruled = true;
         self.lineage.set_aside_in = self.epoch();
+        self.lineage.files_stamped_before = 0;
     }
 
     pub(crate) fn note_undone_reset(&mut self) {
@@ -128,10 +132,12 @@ impl<W> Epochs<W> {
     }
 
     fn is_overruled_by(&self, stored: &Stored<W>, omission: &Omission) -> bool {
+        // A voter that is restored from a snapshot forgets its votes, so the epochs of the files may have been chosen again.
+        let omitted_before = omission.epoch.max(self.lineage.files_stamped_before);
         self.lineage.names.contains(&omission.holder)
             && omission.stand_in != Some(self.me.life)
             && self.lineage.known.may_have_lost(omission)
-            && self.has_entries_with(stored, self.lineage.set_aside_in..omission.epoch)
+            && self.has_entries_with(stored, self.lineage.set_aside_in..omitted_before)
     }
 
     fn has_entries_with(&self, stored: &Stored<W>, stamps: Range<Epoch>) -> bool {
