@@ -100,7 +100,9 @@ impl Group {
     /// All entries, to change what is known of their copies.
     pub(super) fn entries_mut(&mut self) -> &mut [Entry] {
         if let Some(large) = &mut self.large {
-            large.sections.iter_mut().for_each(Section::forget_peers);
+            for section in &mut large.sections {
+                section.forget_peers();
+            }
         }
         &mut self.entries
     }
