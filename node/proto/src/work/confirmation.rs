@@ -1,6 +1,7 @@
 //! Under the majority rule, a node that has lost a peer starts no shard and no task for a key until it has reached a majority again.
 //!
 //! A node that has just been cut off still has its lease. It may take a member for dead that has refuted, and still runs its tasks.
+//! Or the other side may not have heard that it offers the work.
 
 use std::time::Duration;
 
@@ -14,6 +15,8 @@ use crate::view::View;
 pub(super) struct Confirmation {
     /// The node has to reach a majority at this time or later.
     counts_from: Option<Instant>,
+    /// Likewise after its own offer, even if no member is dead.
+    offer_known_from: Option<Instant>,
     checked_at: Instant,
 }
 
@@ -28,24 +31,33 @@ impl Confirmation {
         }
     }
 
+    pub(super) fn note_offer(&mut self, now: Instant, view: &View) {
+        self.offer_known_from = view.agreement().map(|_| now + SPREADS_WITHIN);
+    }
+
     /// `majority_at`: when the node last reached a majority.
     pub(super) fn follow_majority(&mut self, now: Instant, view: &View, majority_at: Instant) {
         let has_dead = || view.members().any(|member| member.state == State::Down);
         self.counts_from.take_if(|from| *from <= majority_at || !has_dead());
+        self.offer_known_from.take_if(|from| *from <= majority_at);
         self.checked_at = now;
     }
 
+    fn due_at(&self) -> Option<Instant> {
+        self.counts_from.max(self.offer_known_from)
+    }
+
     pub(super) fn is_awaited(&self) -> bool {
-        self.counts_from.is_some()
+        self.due_at().is_some()
     }
 
     /// Whether a majority would count now.
     pub(super) fn is_due(&self, now: Instant) -> bool {
-        self.counts_from.is_some_and(|from| from <= now)
+        self.due_at().is_some_and(|from| from <= now)
     }
 
     pub(super) fn poll_timeout(&self) -> Option<Instant> {
-        self.counts_from.map(|from| from.max(self.checked_at + MAJORITY_CHECK_EVERY))
+        self.due_at().map(|from| from.max(self.checked_at + MAJORITY_CHECK_EVERY))
     }
 }
 

@@ -157,8 +157,12 @@ impl<L> KeyTasks<L> {
         }
         self.view = Arc::clone(view);
         let earlier = std::mem::replace(&mut self.plan, Plan::of(view, self.service));
-        if self.plan.lists_me && !earlier.lists_me && self.plan.peers.is_empty() {
+        let has_offered = self.plan.lists_me && !earlier.lists_me;
+        if has_offered && self.plan.peers.is_empty() {
             self.quiet_until = Some(now + LISTED_FOR);
+        }
+        if has_offered && (self.plan.peers.is_empty() || self.plan.has_joiner) {
+            self.confirmation.note_offer(now, view);
         }
         self.confirmation.follow_peers(now, view, &earlier.peers, &self.plan.peers);
         let interruption = self.tenure.follow(now, liveness, self.plan.has_more_peers_than(&earlier));

@@ -14,6 +14,8 @@ pub(super) struct Plan {
     pub(super) peers: Vec<NodeId>,
     pub(super) lists_me: bool,
     pub(super) has_other_owner: bool,
+    /// Whether a member that is not asked may be about to run tasks.
+    pub(super) has_joiner: bool,
 }
 
 #[derive(Serialize)]
@@ -58,6 +60,7 @@ impl Plan {
             peers: with_tasks.map(|member| member.record.id()).filter(|id| *id != me).collect(),
             lists_me: listings.iter().any(|listing| listing.id == me),
             has_other_owner: listings.iter().any(|listing| listing.id != me && listing.weight > 0),
+            has_joiner: view.members().any(|member| offers(member, service) && !may_have_tasks(member, service)),
         }
     }
 
