@@ -138,6 +138,8 @@ pub struct NodeState {
     /// Under the majority rule: how many voters it knows of, and whether it is one of them.
     pub voters: usize,
     pub has_vote: bool,
+    /// Whether it runs without the majority rule. It may then be a voter, but does not tell.
+    pub lacks_rule: bool,
     pub has_gap: bool,
     /// Whether it waits for nodes with saved values.
     pub awaits_nodes: bool,

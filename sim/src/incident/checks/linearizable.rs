@@ -162,8 +162,10 @@ pub(super) fn search_count(history: &History, numbers: &[usize], after: Option<D
         Some(Found::Count(count)) => Some((number, &history.operations[number], *count)),
         _ => None,
     };
-    let counts =
+    let mut counts =
         Vec::from_iter(numbers.iter().filter(|number| is_judged(history, **number, after)).filter_map(with_count));
+    // Of two answers that contradict each other, the later one is wrong.
+    counts.sort_by_key(|(_, operation, _)| operation.time.end);
     let mut updated = BTreeSet::new();
     let wrong = counts.iter().find(|(_, operation, count)| {
         let has_fallen = counts.iter().any(|(_, earlier, before)| {

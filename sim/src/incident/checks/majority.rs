@@ -93,10 +93,12 @@ fn check_votes(run: &Circumstances<'_>, findings: &mut Findings) {
         }
         let now = &run.history.during(&(due..period.end))[0];
         let running = now.nodes_with(|node| node.process.exists() && !node.is_bystander).len();
-        for node in ready {
+        // A node without the rule does not tell of its vote, but the others count it.
+        let plausible = ready.len()..=running.max(VOTERS_KEPT);
+        for node in ready.into_iter().filter(|node| !now.nodes[*node].lacks_rule) {
             let NodeState { has_vote, voters, .. } = now.nodes[node];
-            findings.check(Property::VotersFollow, due, has_vote && voters <= running.max(VOTERS_KEPT), || {
-                format!("{} has no vote, or counts absent members among its {voters} voters", run.history.name(node))
+            findings.check(Property::VotersFollow, due, has_vote && plausible.contains(&voters), || {
+                format!("{} has no vote, or its {voters} voters are not the members", run.history.name(node))
             });
         }
     }

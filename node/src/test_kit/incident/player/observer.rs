@@ -99,6 +99,7 @@ impl Stage {
             ring_of_epoch: ring_of_epoch(&view).map(|ring| self.record_ring(&node, &ring)),
             voters: standing.voters,
             has_vote: standing.has_vote,
+            lacks_rule: node.host.calls().majority.is_none(),
             has_gap: store.is_some_and(|store| !store.gap_members().is_empty()),
             awaits_nodes: store.is_some_and(Store::is_awaiting_nodes),
             has_dropped_tombstones: store.is_some_and(|store| store.dropped_tombstones().deletions > 0),

@@ -102,3 +102,10 @@ fn old_files_bring_no_value_back_once_their_node_has_replaced_them() {
     refill(spoilt()).read(N3, "a").assert_allowed_by(Rule::OldFiles);
     refill(spoilt().start(&[N3])).read(N3, "a").assert_violates(Property::DeletionSurvives);
 }
+
+#[test]
+fn the_vote_of_an_owner_without_the_rule_shows_in_the_count_of_the_others() {
+    let mixed = || Story::of(MAJORITY).change(&[N3], |node| node.lacks_rule = true).settle();
+    assert!(mixed().count_voters(&[N3], 0).at(20).findings().violations.is_empty());
+    mixed().count_voters(ALL, 2).at(20).assert_violates(Property::VotersFollow);
+}

@@ -163,6 +163,14 @@ impl Story {
         self.observe(true)
     }
 
+    /// In a settled cluster.
+    pub(super) fn count_voters(mut self, nodes: &[usize], voters: usize) -> Self {
+        for node in nodes {
+            self.cluster.nodes[*node].voters = voters;
+        }
+        self.observe(true)
+    }
+
     fn agree(&mut self, members: &Nodes) {
         for member in members {
             let node = &mut self.cluster.nodes[*member];
