@@ -138,7 +138,8 @@ impl<W> Epochs<W> {
 
     /// Follows a new view, which `stored` has already.
     pub(super) fn follow(&mut self, now: Instant, stored: &mut Stored<W>, view: Arc<ClusterView>, chosen: Arc<Chosen>) {
-        if chosen.present.epoch != self.epoch() {
+        // After a snapshot of a voter, two lists can have the same epoch.
+        if chosen.present != self.chosen.present {
             self.note_silences(stored, &chosen.present);
             self.end_epoch(stored);
         }
@@ -213,6 +214,11 @@ impl<W> Epochs<W> {
 
     pub(super) fn followed(&self) -> Epoch {
         self.followed
+    }
+
+    /// Notes a stamp in the files that the store takes.
+    pub(super) fn note_followed(&mut self, stamp: Epoch) {
+        self.followed = self.followed.max(stamp);
     }
 
     pub(super) fn last_request(&self) -> u64 {

@@ -295,7 +295,7 @@ impl Store {
         }
         self.change(|replica| replica.continue_history(clock.now(), resumption));
         let mut lineages = BTreeMap::new();
-        let mut has_foreign_files = false;
+        let mut has_overruled_files = false;
         for mut series in series {
             let saved = series.saved();
             let is_own = saved.node == node.name().as_str();
@@ -312,13 +312,14 @@ impl Store {
             let Some(taking) = self.change(begin) else { return };
             let has_values = !series.reader.entries.is_empty();
             let is_foreign = self.change(|replica| replica.overrule_foreign(&mut series.reader));
+            let is_forked = self.change(|replica| replica.overrule_forked(&mut series.reader, &saved.node, resumption));
+            has_overruled_files |= is_foreign || is_forked;
             let mut left_out = 0;
             for group in 0..1 << GROUPS_LOG2 {
                 left_out += self.change(|replica| replica.take_saved(clock.now(), &mut series.reader, group, taking));
                 tokio::task::coop::consume_budget().await;
             }
             if is_foreign {
-                has_foreign_files = true;
                 continue;
             }
             let is_of_era = series.reader.seal.as_ref().is_some_and(|seal| seal.scheme == scheme);
@@ -349,7 +350,7 @@ impl Store {
         }
         self.change(|replica| {
             replica.continue_lineages(lineages);
-            replica.resume(clock.now(), clock.time_of_day(), has_foreign_files || files.are_to_be_replaced());
+            replica.resume(clock.now(), clock.time_of_day(), has_overruled_files || files.are_to_be_replaced());
         });
     }
 }

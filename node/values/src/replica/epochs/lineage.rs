@@ -67,6 +67,10 @@ impl<W> Epochs<W> {
         self.lineage.names.extend(saved.into_keys());
     }
 
+    pub(crate) fn omissions(&self) -> &BTreeSet<Omission> {
+        &self.lineage.known.omissions
+    }
+
     pub(crate) fn set_files_aside(&mut self, stored: &mut Stored<W>) {
         stored.durability.is_overruled = true;
         self.lineage.set_aside_in = self.epoch();

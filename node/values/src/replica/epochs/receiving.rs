@@ -280,7 +280,7 @@ impl<W> Epochs<W> {
         let saved = saved.filter(|saved| saved.scheme == self.positions.scheme);
         let mut wanted = Arcs::default();
         for bundle in saved.map_or(&[][..], |saved| saved.group(group)) {
-            self.followed = self.followed.max(bundle.position.stamp);
+            self.note_followed(bundle.position.stamp);
             wanted.add(&self.make_way(stored, group, bundle.position, &bundle.arcs));
         }
         let unwanted = self.positions.arcs_where(group, Position::is_stamped).without(&wanted);

@@ -86,6 +86,13 @@ impl Lineage {
         self.synced.get(&files.process).is_some_and(|synced| files.step < *synced)
     }
 
+    /// The first epoch in which the cluster has gone on from a snapshot without `holder`, whose saved lineage this is.
+    pub(crate) fn first_epoch_from_snapshot(&self, holder: &str, heard: &BTreeSet<Omission>) -> Option<Epoch> {
+        let news = heard.difference(&self.omissions).filter(|omission| omission.holder == holder);
+        let from_snapshot = news.filter(|omission| omission.trusted.is_some_and(|files| self.is_outdated(files)));
+        from_snapshot.map(|omission| omission.epoch).min()
+    }
+
     /// Whether the holder of an omission may have the only copy of an acknowledged write.
     pub(crate) fn may_have_lost(&self, omission: &Omission) -> bool {
         omission.trusted.is_none_or(|files| self.is_outdated(files))

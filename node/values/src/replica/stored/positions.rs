@@ -10,6 +10,9 @@ use super::arcs::{ArcId, Arcs, Division, GROUPS};
 use super::durability::Step;
 use super::entries::{COPIES_MAX, Entries, Entry};
 
+/// No bundle gets so many writes in one epoch.
+const COUNT_MAX: u64 = 1 << 40;
+
 /// A point in the history of an arc. Two stores with the same stamped position have the same values there.
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Position {
@@ -24,6 +27,13 @@ impl Position {
 
     pub(crate) fn is_stamped(self) -> bool {
         self.stamp > 0
+    }
+
+    /// Ranks below all stamps from `epoch` on. Positions that are lowered alike keep their order.
+    fn lowered_below(self, epoch: Epoch) -> Self {
+        let stamp = self.stamp.min(epoch.saturating_sub(1));
+        let skipped_writes = (self.stamp - stamp).saturating_mul(COUNT_MAX);
+        Self { stamp, count: self.count.saturating_add(skipped_writes) }
     }
 }
 
@@ -111,6 +121,12 @@ impl Positions {
 
     pub(crate) fn last_stamp(&self) -> Epoch {
         self.groups.iter().flatten().map(|bundle| bundle.position.stamp).max().unwrap_or(0)
+    }
+
+    pub(crate) fn rank_below(&mut self, epoch: Epoch) {
+        for bundle in self.groups.iter_mut().flatten() {
+            bundle.position = bundle.position.lowered_below(epoch);
+        }
     }
 
     pub(crate) fn arcs_where(&self, group: u16, holds: impl Fn(Position) -> bool) -> Arcs {
