@@ -169,6 +169,7 @@ impl<W> Epochs<W> {
             return;
         }
         self.note_missed_reset(stored);
+        self.note_present_list(stored);
         self.is_active = true;
         self.followed = self.epoch();
         self.active_since.get_or_insert(now);

@@ -25,7 +25,7 @@ impl<W> Replica<W> {
     pub(crate) fn start_status(&self, now: Instant) -> StartStatus {
         let mut status = StartStatus { time: self.stored.time(now), ..StartStatus::default() };
         status.addendum.members = Some(self.mode.moving().map_or(0, Moving::members));
-        status.omissions = self.mode.epochs().map(|epochs| epochs.omissions().clone()).unwrap_or_default();
+        status.lists = self.mode.epochs().map(|epochs| (epochs.lists().era(), epochs.list_digests().clone()));
         // A store that is just taking its files does not serve yet.
         if !self.stored.past.has_files {
             status.history = self.stored.history(now);
@@ -72,18 +72,21 @@ impl<W> Replica<W> {
         is_foreign
     }
 
-    /// Whether the files of `node` have stamps of epochs that were chosen again. These then rank below the cluster's.
-    pub(crate) fn overrule_forked(&mut self, reader: &mut Reader, node: &str, resumption: &Resumption) -> bool {
+    /// Whether these files are from epochs that were chosen again. Their stamps then rank below the cluster's.
+    pub(crate) fn overrule_forked(&mut self, reader: &mut Reader, resumption: &Resumption) -> bool {
         let Mode::Epochs(epochs, _) = &mut self.mode else { return false };
-        let Some(fork) = reader.lineage.first_epoch_from_snapshot(node, &resumption.omissions) else { return false };
-        let Some(positions) = &mut reader.positions else { return false };
-        let is_forked = positions.scheme == epochs.positions.scheme && fork <= positions.last_stamp();
-        if is_forked {
+        let scheme = epochs.positions.scheme;
+        let Some(positions) = reader.positions.as_mut().filter(|saved| saved.scheme == scheme) else { return false };
+        let of_era = resumption.lists.iter().filter(|(era, _)| *era == scheme.era);
+        let forks = of_era.filter_map(|(_, lists)| Some((reader.lineage.fork_from(lists)?, lists)));
+        let Some((fork, lists)) = forks.min() else { return false };
+        reader.lineage.lists = lists.clone();
+        if fork <= positions.last_stamp() {
             epochs.note_followed(positions.last_stamp());
             epochs.set_files_aside(&mut self.stored);
             positions.rank_below(fork);
         }
-        is_forked
+        true
     }
 
     /// To be called once all files are taken. `saved` has those that are not foreign, by the names of their nodes.

@@ -79,7 +79,7 @@ fn the_fields_of_0_1_4_follow_those_of_0_1_3() {
     assert_eq!(encode(&appended), [0, 0, 0, 0, 0, 0, 0, 1, 0, 10, 0, 0, 1, 7, 1, 9]);
 }
 
-pub(super) const LINEAGE: &[u8] = &[2, 0, 1, 3, 4, 1, 5, 6, 1, 7, 1, b'a', 1, 8, 1, 9, 10, 1, 11, 12, 13];
+pub(super) const LINEAGE: &[u8] = &[2, 0, 1, 3, 4, 1, 5, 6, 1, 7, 1, b'a', 1, 8, 1, 9, 10, 1, 11, 12, 13, 1, 14, 15];
 
 pub(super) fn lineage() -> Lineage {
     let trusted = Some(FilesEnd { process: 9, step: 10 });
@@ -91,5 +91,6 @@ pub(super) fn lineage() -> Lineage {
         synced: [(5, 6)].into(),
         omissions: [omission].into(),
         silences: [Silence::between(11, 12, 13)].into(),
+        lists: [(14, 15)].into(),
     }
 }

@@ -312,7 +312,7 @@ impl Store {
             let Some(taking) = self.change(begin) else { return };
             let has_values = !series.reader.entries.is_empty();
             let is_foreign = self.change(|replica| replica.overrule_foreign(&mut series.reader));
-            let is_forked = self.change(|replica| replica.overrule_forked(&mut series.reader, &saved.node, resumption));
+            let is_forked = self.change(|replica| replica.overrule_forked(&mut series.reader, resumption));
             has_overruled_files |= is_foreign || is_forked;
             let mut left_out = 0;
             for group in 0..1 << GROUPS_LOG2 {

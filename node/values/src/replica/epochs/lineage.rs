@@ -12,7 +12,7 @@ use super::message::Message;
 use crate::replica::stored::Stored;
 use crate::replica::stored::arcs::GROUPS;
 use crate::replica::stored::durability::{SavePolicy, Step};
-use crate::replica::stored::lineage::{Lineage, Omission, Silence};
+use crate::replica::stored::lineage::{Lineage, ListDigests, Omission, Silence};
 
 /// The pause between two notices of syncs to one store. Each can cost a call, so it grows with the owners.
 const NOTICE_EVERY: Duration = Duration::from_millis(250);
@@ -67,8 +67,15 @@ impl<W> Epochs<W> {
         self.lineage.names.extend(saved.into_keys());
     }
 
-    pub(crate) fn omissions(&self) -> &BTreeSet<Omission> {
-        &self.lineage.known.omissions
+    pub(crate) fn list_digests(&self) -> &ListDigests {
+        &self.lineage.known.lists
+    }
+
+    pub(super) fn note_present_list(&mut self, stored: &mut Stored<W>) {
+        if !self.list_digests().contains_key(&self.epoch()) {
+            let digest = self.chosen.present.owners.iter().map(|owner| owner.process.life).fold(0, u64::wrapping_add);
+            self.hear_lineage(stored, &Lineage { lists: [(self.epoch(), digest)].into(), ..Lineage::default() });
+        }
     }
 
     pub(crate) fn set_files_aside(&mut self, stored: &mut Stored<W>) {

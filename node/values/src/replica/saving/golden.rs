@@ -7,7 +7,6 @@ use super::start::{Addendum, Facts, Saved, StartStatus};
 use crate::replica::golden::{LINEAGE, MISSING, OUTAGES, lineage, losses};
 use crate::replica::stored::arcs::{ArcId, Arcs, Division};
 use crate::replica::stored::durability::Seal;
-use crate::replica::stored::lineage::Omission;
 use crate::replica::stored::log::Checkpoint;
 use crate::replica::stored::past::{Coverage, Downtime, History};
 use crate::replica::stored::positions::{Bundle, Position, PositionNote, Replacement, Scheme};
@@ -47,7 +46,7 @@ fn positions_and_seals_keep_their_bytes() {
 
 #[test]
 fn a_note_of_the_lineage_keeps_its_bytes() {
-    assert_golden_note(Note::Lineage(lineage()), &[&[2, 0, 23, 0x80, 4][..], LINEAGE].concat());
+    assert_golden_note(Note::Lineage(lineage()), &[&[2, 0, 26, 0x80, 4][..], LINEAGE].concat());
 }
 
 #[test]
@@ -69,7 +68,7 @@ fn the_status_of_a_starting_node_keeps_its_bytes() {
         is_earlier: false,
         addendum: Addendum { members: Some(8), losses: losses(), time_of_day_ms: 9 },
         downtime: None,
-        omissions: [].into(),
+        lists: None,
     };
     let of_0_1_2 = vec![1, 2, 3, 1, 1, b'a', 4, 5, 6, 2, 3, 7, 1, 1, b'b', 1];
     let of_addendum = [&[1, 8][..], OUTAGES, MISSING, &[9]].concat();
@@ -78,10 +77,9 @@ fn the_status_of_a_starting_node_keeps_its_bytes() {
     assert_eq!(status.encode(), bytes);
     assert_eq!(StartStatus::decode(&bytes).as_ref(), Some(&status));
 
-    let omission = Omission { epoch: 17, holder: "c".into(), stand_in: None, trusted: None };
-    let status =
-        StartStatus { downtime: Some(Downtime { from: 15, until: 16 }), omissions: [omission].into(), ..status };
-    let bytes = [bytes, vec![1, 15, 16, 1, 17, 1, b'c', 0, 0]].concat();
+    let lists = Some((17, [(18, 19)].into()));
+    let status = StartStatus { downtime: Some(Downtime { from: 15, until: 16 }), lists, ..status };
+    let bytes = [bytes, vec![1, 15, 16, 1, 17, 1, 18, 19]].concat();
     assert_eq!(status.encode(), bytes);
     assert_eq!(StartStatus::decode(&bytes), Some(status));
 }

@@ -12,7 +12,7 @@ use swimring_membership::{Instant, Name, NodeId, codec};
 use super::notes::Moment;
 use crate::replica::outages::Losses;
 use crate::replica::outages::gaps::{Lost, OutageReport};
-use crate::replica::stored::lineage::Omission;
+use crate::replica::stored::lineage::ListDigests;
 use crate::replica::stored::log::Checkpoint;
 use crate::replica::stored::past::{Coverage, Downtime, History};
 
@@ -60,8 +60,9 @@ pub(crate) struct StartStatus {
     /// These two follow the facts of the files since 0.1.5, unless both are empty.
     #[serde(skip)]
     pub(crate) downtime: Option<Downtime>,
+    /// With their era.
     #[serde(skip)]
-    pub(crate) omissions: BTreeSet<Omission>,
+    pub(crate) lists: Option<(u64, ListDigests)>,
 }
 
 /// What follows a [`StartStatus`] since 0.1.3. The facts of its files come next, and a later release may append more.
@@ -79,8 +80,8 @@ impl StartStatus {
         let facts: Vec<&Facts> = self.saved.iter().map(|saved| &saved.facts).collect();
         let mut bytes = Vec::new();
         codec::encode(&(self, &self.addendum, facts), &mut bytes);
-        if self.downtime.is_some() || !self.omissions.is_empty() {
-            codec::encode(&(self.downtime, &self.omissions), &mut bytes);
+        if self.downtime.is_some() || self.lists.is_some() {
+            codec::encode(&(self.downtime, &self.lists), &mut bytes);
         }
         bytes
     }
@@ -90,7 +91,7 @@ impl StartStatus {
         let ((addendum, facts), rest): ((Addendum, Vec<Facts>), _) =
             codec::decode_long_prefix(rest).unwrap_or_default();
         status.addendum = addendum;
-        ((status.downtime, status.omissions), _) = codec::decode_long_prefix(rest).unwrap_or_default();
+        ((status.downtime, status.lists), _) = codec::decode_long_prefix(rest).unwrap_or_default();
         for (saved, facts) in status.saved.iter_mut().zip(facts) {
             saved.facts = facts;
         }
@@ -149,8 +150,8 @@ pub(crate) struct Resumption {
     pub(super) losses: Losses,
     /// The members that the latest files name, and whose own files are not there, not whole or not current.
     pub(crate) lacking: BTreeMap<NodeId, String>,
-    /// Under epochs: those that the running stores know.
-    pub(crate) omissions: BTreeSet<Omission>,
+    /// See [`StartStatus::lists`].
+    pub(crate) lists: Vec<(u64, ListDigests)>,
 }
 
 impl Resumption {
@@ -345,7 +346,7 @@ impl Start {
     fn resumption(&self, round: &Round<'_>) -> Resumption {
         let saved_at = round.latest().map_or(0, |saved| saved.checkpoint.at);
         let mut resumption = Resumption {
-            omissions: round.others().flat_map(|status| &status.omissions).cloned().collect(),
+            lists: round.others().filter_map(|status| status.lists.clone()).collect(),
             time_of_others: round.others().map(|status| status.time).max().unwrap_or(0),
             served_until: round.served_until(),
             time_of_files: if round.is_running() { saved_at } else { saved_at.max(round.estimate_time()) },

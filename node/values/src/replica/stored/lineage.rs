@@ -10,6 +10,10 @@ use super::durability::Step;
 /// Beyond so many, the oldest are forgotten. All stores exchange them in each epoch.
 const OMISSIONS_MAX: usize = 256;
 const SILENCES_MAX: usize = 1_024;
+const LISTS_MAX: usize = 64;
+
+/// A digest of the owners of each recent epoch.
+pub(crate) type ListDigests = BTreeMap<Epoch, u64>;
 
 /// Files and messages have a whole lineage first, and then only its news.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -25,6 +29,8 @@ pub(crate) struct Lineage {
     pub(crate) omissions: BTreeSet<Omission>,
     /// Since the settled epoch.
     pub(crate) silences: BTreeSet<Silence>,
+    /// Of two for one epoch, stores that have met keep the higher one.
+    pub(crate) lists: ListDigests,
 }
 
 /// One process has ended an epoch without a message from another. So neither has served an arc that the other one held.
@@ -69,15 +75,16 @@ impl Lineage {
 
     /// Takes what another store knows of the cluster, and returns the part that is new.
     pub(crate) fn hear(&mut self, theirs: &Self) -> Self {
-        let mut news = Self::default();
-        for (&process, &step) in &theirs.synced {
-            if self.synced.get(&process).is_none_or(|known| *known < step) {
-                self.synced.insert(process, step);
-                news.synced.insert(process, step);
-            }
+        let news = Self {
+            synced: raise(&mut self.synced, &theirs.synced),
+            omissions: add_latest(&mut self.omissions, &theirs.omissions, OMISSIONS_MAX),
+            silences: add_latest(&mut self.silences, &theirs.silences, SILENCES_MAX),
+            lists: raise(&mut self.lists, &theirs.lists),
+            ..Self::default()
+        };
+        while self.lists.len() > LISTS_MAX {
+            self.lists.pop_first();
         }
-        news.omissions = add_latest(&mut self.omissions, &theirs.omissions, OMISSIONS_MAX);
-        news.silences = add_latest(&mut self.silences, &theirs.silences, SILENCES_MAX);
         news
     }
 
@@ -86,17 +93,24 @@ impl Lineage {
         self.synced.get(&files.process).is_some_and(|synced| files.step < *synced)
     }
 
-    /// The first epoch in which the cluster has gone on from a snapshot without `holder`, whose saved lineage this is.
-    pub(crate) fn first_epoch_from_snapshot(&self, holder: &str, heard: &BTreeSet<Omission>) -> Option<Epoch> {
-        let news = heard.difference(&self.omissions).filter(|omission| omission.holder == holder);
-        let from_snapshot = news.filter(|omission| omission.trusted.is_some_and(|files| self.is_outdated(files)));
-        from_snapshot.map(|omission| omission.epoch).min()
+    /// The first epoch for which other stores know another list. Only a voter that has forgotten its votes can cause that.
+    pub(crate) fn fork_from(&self, theirs: &ListDigests) -> Option<Epoch> {
+        let differs = |epoch: &Epoch| theirs.get(epoch).is_some_and(|digest| *digest != self.lists[epoch]);
+        self.lists.keys().copied().find(differs)
     }
 
     /// Whether the holder of an omission may have the only copy of an acknowledged write.
     pub(crate) fn may_have_lost(&self, omission: &Omission) -> bool {
         omission.trusted.is_none_or(|files| self.is_outdated(files))
     }
+}
+
+/// Returns the numbers that are new or higher.
+fn raise(known: &mut BTreeMap<u64, u64>, heard: &BTreeMap<u64, u64>) -> BTreeMap<u64, u64> {
+    let mut news = heard.clone();
+    news.retain(|key, number| known.get(key).is_none_or(|known| *known < *number));
+    known.extend(&news);
+    news
 }
 
 /// Returns those that are new, and not beyond the limit.
@@ -118,6 +132,17 @@ mod tests {
     fn omitting(epochs: std::ops::Range<Epoch>) -> Lineage {
         let omission = |epoch| Omission { epoch, holder: "a".into(), stand_in: None, trusted: None };
         Lineage { omissions: epochs.map(omission).collect(), ..Lineage::default() }
+    }
+
+    #[test]
+    fn a_fork_shows_only_until_the_stores_have_met() {
+        let mut one = Lineage { lists: [(1, 10), (2, 20), (3, 31)].into(), ..Lineage::default() };
+        let mut other = Lineage { lists: [(2, 21), (3, 30)].into(), ..Lineage::default() };
+        assert_eq!(one.fork_from(&[(3, 31), (4, 40)].into()), None);
+        assert_eq!(one.fork_from(&other.lists), Some(2));
+        one.hear(&other);
+        other.hear(&one);
+        assert_eq!(one.fork_from(&other.lists), None);
     }
 
     #[test]
