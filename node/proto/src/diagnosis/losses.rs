@@ -112,9 +112,9 @@ impl Survey {
                 names(&lost),
                 names(&running)
             );
-            let advice = "restart these nodes one at a time on their volumes, or on the directories that they have used last. \
-                          Only if no better files exist, go on from the present \
-                          ones with `swimring data resume`";
+            let advice = "restart these nodes one at a time on their volumes. If they are back on these already, \
+                          restart them on the directories that they used in between. \
+                          Only if no better files exist, go on from the present ones with `swimring data resume`";
             return Some(problem(Severity::Warning, "gaps", &lost, text, advice));
         }
         let text = format!("the values of some keys may be missing: they were only at {}", names(&lost));
