@@ -592,7 +592,7 @@ mod tests {
         let of_0_1_4 = status.encode();
         assert_eq!(StartStatus::decode(&of_0_1_4).as_ref(), Some(&status));
         status.downtime = Some(Downtime { from: 8, until: 9 });
-        assert_eq!(status.encode(), [&of_0_1_4[..], &[1, 8, 9]].concat());
+        assert_eq!(status.encode(), [&of_0_1_4[..], &[1, 8, 9, 0]].concat());
         assert_eq!(StartStatus::decode(&status.encode()), Some(status));
     }
 
