@@ -632,7 +632,7 @@ fn acknowledged_writes_also_survive_if_they_move_by_manifests() {
 #[test]
 #[ignore = "takes minutes"]
 fn acknowledged_writes_survive_in_thousands_of_schedules() {
-    // `.ci/long` builds this test with a new seed each time.
+    // `.ci/long search` builds this test with a new seed each time.
     let first = option_env!("FIRST_SEED").map_or(1_000, |seed| seed.parse().expect("FIRST_SEED is a number"));
     run_all(first, 5_000, false);
     run_all(first, 5_000, true);
