@@ -419,6 +419,7 @@ impl<W> Moving<W> {
             },
         };
         codec::encode(&appended, &mut response);
+        self.pause_offers_if_busy(now, from.node, &manifests);
         prepend_manifests(&manifests, response)
     }
 

@@ -188,6 +188,7 @@ impl<W> Moving<W> {
         stored.clock.hear(now, time);
         let groups: BTreeSet<u16> = manifests.iter().map(|manifest| manifest.scope.group).collect();
         self.requests.void_offers(|offered| groups.contains(&offered.group));
+        self.pause_offers_if_busy(now, from.node, &manifests);
         let mut findings = Vec::new();
         for manifest in manifests {
             let scope = &manifest.scope;

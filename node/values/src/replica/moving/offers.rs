@@ -13,7 +13,7 @@ use super::requests::Sent;
 use super::siblings::Family;
 use crate::replica::stored::encoding::encode;
 use crate::replica::stored::{Access, Stored, VersionRef};
-use crate::replica::transfer::PREFILL_BYTES_MIN;
+use crate::replica::transfer::{Manifest, PREFILL_BYTES_MIN};
 
 /// About how many entries one offer names.
 const OFFERED_MAX: usize = 2_048;
@@ -25,8 +25,21 @@ const PAUSE_PER_PEER: Duration = Duration::from_millis(15);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 /// How soon after it has taken its files a joiner usually begins to prefill, and takes keys after that.
 const PREFILL_EXPECTED_WITHIN: Duration = Duration::from_secs(2);
+/// After a message whose manifests have so many units, the next one usually follows within this time.
+const BUSY_FROM_UNITS: usize = 64;
+const BUSY_FOR: Duration = Duration::from_millis(250);
 
 impl<W> Moving<W> {
+    /// An owner that still claims or compares many entries would answer "later", and its comparisons make many offers needless.
+    pub(super) fn pause_offers_if_busy(&mut self, now: Instant, owner: NodeId, manifests: &[Manifest]) {
+        let units: usize = manifests.iter().map(|manifest| manifest.units.len()).sum();
+        if units >= BUSY_FROM_UNITS
+            && let Some(peer) = self.peers.get_mut(&owner)
+        {
+            peer.offers_paused_at = now + BUSY_FOR;
+        }
+    }
+
     pub(crate) fn expect_prefill(&mut self, now: Instant) {
         self.prefill_expected_until = now + PREFILL_EXPECTED_WITHIN;
     }
