@@ -96,9 +96,11 @@ impl Files {
 
         let reader = Reader::new(Instant::ORIGIN, Duration::ZERO, self.system.seed(), content);
         let mut series = Series { node, reader, stamp: stamped.map(|(_, stamp)| stamp), is_damaged: false };
+        // The page faults of a new buffer for each file would take longer than reading it.
+        let mut buffer = Vec::new();
         for mut file in expected {
             if names.contains(&file.name) {
-                self.replay(&mut file, &mut series)?;
+                self.replay(&mut file, &mut series, &mut buffer)?;
             } else if file.bytes > 0 {
                 tracing::warn!(file = %file.name, "a file with saved values is missing; the node uses the others");
                 self.damaged_bytes += file.bytes;
@@ -117,7 +119,8 @@ impl Files {
     /// The last stamp of a series, and the position of its file. `None` if 0.1.2 has written the last checkpoint.
     fn last_stamp(&self, names: &[FileName]) -> io::Result<Option<(usize, Stamp)>> {
         for (at, name) in names.iter().enumerate().rev() {
-            let (bytes, _) = self.read_file(name)?;
+            let mut bytes = Vec::new();
+            self.read_file(name, &mut bytes)?;
             match ending(name.marker, &bytes) {
                 Ending::Stamped(stamp) => return Ok(Some((at, stamp))),
                 Ending::Unstamped => break,
@@ -127,20 +130,20 @@ impl Files {
         Ok(None)
     }
 
-    /// As much of a file as can be read, and why the rest cannot.
-    fn read_file(&self, name: &FileName) -> io::Result<(Vec<u8>, Option<io::Error>)> {
-        let mut bytes = Vec::new();
-        match self.directory.read(&name.to_string(), &mut bytes) {
+    /// Reads as much of a file as it can, and returns why it cannot read the rest.
+    fn read_file(&self, name: &FileName, bytes: &mut Vec<u8>) -> io::Result<Option<io::Error>> {
+        bytes.clear();
+        match self.directory.read(&name.to_string(), bytes) {
             Err(problem) if problem.kind() == io::ErrorKind::PermissionDenied => Err(about(name, &problem)),
-            read => Ok((bytes, read.err())),
+            read => Ok(read.err()),
         }
     }
 
     /// Replays a file, of which [`File::bytes`] should be whole.
-    fn replay(&mut self, file: &mut File, series: &mut Series) -> io::Result<()> {
+    fn replay(&mut self, file: &mut File, series: &mut Series, bytes: &mut Vec<u8>) -> io::Result<()> {
         let name = &file.name;
-        let (bytes, unread) = self.read_file(name)?;
-        let damage = series.reader.read(name.marker, &bytes).map_err(|later| about(name, &later))?;
+        let unread = self.read_file(name, bytes)?;
+        let damage = series.reader.read(name.marker, bytes).map_err(|later| about(name, &later))?;
         let whole_until = (bytes.len() - damage.at_end) as u64;
         let cut_off = file.bytes.saturating_sub(whole_until);
         let is_damaged = damage.within > 0 || cut_off > 0 || unread.is_some();
