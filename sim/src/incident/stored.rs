@@ -31,7 +31,7 @@ impl StoredValues {
         let per_key = BALLAST_BYTES.div_ceil(stored.value_bytes) as usize;
         let ballast = keys.iter().flat_map(|key| repeat_n(key, per_key)).take((count - tagged) / 2);
         let mut tags = repeat_n(&keys[0], tagged).chain(ballast);
-        let names = Vec::from_iter((0..count).map(|number| match tags.next() {
+        let names = Vec::from_iter((0..count).map(move |number| match tags.next() {
             Some(tag) => format!("{{{}}}stored{number}", tag.name),
             None => format!("stored{number}"),
         }));
