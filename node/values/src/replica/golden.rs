@@ -44,11 +44,18 @@ fn messages_with_manifests_keep_their_bytes() {
 fn the_options_of_a_claim_keep_their_bytes() {
     let claim = (
         Request::Claim { ring: 2, time: 3, groups: vec![(4, None)] },
-        RequestOptions { takes_other_ring: true, apart_since: None },
+        RequestOptions { takes_other_ring: true, ..RequestOptions::default() },
     );
     let bytes = [0, 2, 3, 1, 4, 0, 1];
     assert_eq!(encode(&claim), bytes);
     assert_eq!(decode_request(&bytes), Ok(claim));
+}
+
+#[test]
+fn the_ring_of_a_handover_follows_the_options_of_0_1_4() {
+    let options = RequestOptions { ring: Some(9), ..RequestOptions::default() };
+    assert_eq!(encode(&options), [0, 0, 1, 9]);
+    assert_eq!(decode_request(&[1, 3, 0, 0, 0, 1, 9]).unwrap().1, options);
 }
 
 #[test]

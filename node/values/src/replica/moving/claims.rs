@@ -309,8 +309,7 @@ impl<W> Moving<W> {
             return None;
         }
         let request = message::Request::Claim { ring, time, groups };
-        let options =
-            RequestOptions { takes_other_ring: !self.claims.may_win_back, apart_since: self.outages.apart_since(node) };
+        let options = RequestOptions { takes_other_ring: !self.claims.may_win_back, ..self.options_for(node) };
         Some((sent, encode(&(request, options))))
     }
 

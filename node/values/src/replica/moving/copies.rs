@@ -10,7 +10,7 @@ use swimring_membership::{Instance, Instant, NodeId, codec};
 use swimring_ring::KeyHash;
 
 use super::conflicts::{Replaced, Source};
-use super::message::{Appended, Items, Response};
+use super::message::{Appended, Items, RequestOptions, Response};
 use super::peer::{Kind, Peer};
 use super::requests::{RETRY_AFTER, Sent};
 use super::siblings::siblings_of;
@@ -32,6 +32,15 @@ pub(super) struct Sender {
     pub(super) peer: PeerId,
     /// Whether what it says of its entries still counts. A message that a partition has held up arrives after others that contradict it.
     pub(super) counts: bool,
+}
+
+/// A request to keep entries.
+pub(super) struct Copies<'a> {
+    pub(super) time: u64,
+    pub(super) items: &'a [Item<'a>],
+    pub(super) bases: &'a [(u32, Base)],
+    /// See [`RequestOptions::ring`].
+    pub(super) ring: Option<u128>,
 }
 
 /// The changes for whose copies callers wait.
@@ -156,14 +165,31 @@ impl<W> Moving<W> {
     fn count_anew(&mut self, key: u64) {
         let Some(&Pending { key_hash, copies, .. }) = self.awaited.pending.get(&key) else { return };
         let needed = match self.owner(key_hash) {
-            // Another owner has to have what this node has written as its predecessor.
-            Some(owner) if owner != self.config.me => 1,
+            Some(owner) if owner != self.config.me => self.heirs(owner, key_hash, copies).len(),
             _ => self.holders(key_hash, copies).len(),
         };
         let pending = self.awaited.pending.get_mut(&key).expect("it was just found");
         pending.needed = needed;
         // A copy at a process that is gone does not count.
         pending.confirmed.retain(|(by, _)| self.peers.values().any(|peer| peer.id == *by));
+    }
+
+    /// The nodes that need a write whose key has moved: the new owner, and its holders but one, for which this node stands in.
+    /// Holders of 0.1.4 take copies only from the owner.
+    fn heirs(&self, owner: NodeId, key_hash: KeyHash, copies: u8) -> Vec<NodeId> {
+        let holders = self.holders(key_hash, copies);
+        let takes_it = |node: &NodeId| self.peers.get(node).is_some_and(|peer| peer.has_transfers);
+        let others = holders.iter().copied().filter(takes_it).take(holders.len().saturating_sub(1));
+        [owner].into_iter().chain(others).collect()
+    }
+
+    /// The new owner has this version or a later one with all its copies, so its confirmation is enough.
+    pub(super) fn note_replicated(&mut self, version: VersionRef) {
+        if let Some(pending) = self.awaited.pending.get_mut(&version.key)
+            && pending.change.version <= version.version
+        {
+            pending.needed = pending.needed.min(1);
+        }
     }
 
     /// Sends the changes that take too long to further nodes.
@@ -206,7 +232,7 @@ impl<W> Moving<W> {
         pending.sent = now;
         let Pending { key_hash, change, copies, spread, .. } = *pending;
         let targets = match self.owner(key_hash) {
-            Some(owner) if owner != self.config.me => vec![owner],
+            Some(owner) if owner != self.config.me => self.heirs(owner, key_hash, copies),
             _ => self.next_nodes(key_hash, usize::from(copies) + spread),
         };
         let targets = targets.into_iter().filter(|node| Some(*node) != refused_by);
@@ -323,7 +349,13 @@ impl<W> Moving<W> {
             let room = self.config.message_bytes_max.saturating_sub(bytes);
             bytes += self.add_siblings(stored, &mut sent, &mut items, first_of_group, room);
         }
-        let request = items.request(now, time, bytes, self.outages.apart_since(node))?;
+        let has_third_owner = |entry: &Entry| {
+            entry.copies() > 1
+                && self.owner(entry.place()).is_some_and(|owner| owner != self.config.me && owner != node)
+        };
+        let is_handover = self.peers[&node].has_transfers && items.entries_from(0).any(has_third_owner);
+        let ring = self.view.as_ref().filter(|_| is_handover).map(|view| view.ring.digest());
+        let request = items.request(now, time, bytes, RequestOptions { ring, ..self.options_for(node) })?;
         for change in &collections {
             self.set_follows(stored, change, sent.peer, true);
         }
@@ -394,7 +426,7 @@ impl<W> Moving<W> {
         for entry in &sent.entries {
             peer.sent.insert(entry.key, entry.version);
         }
-        Some((sent, items.request(now, time, bytes, self.outages.apart_since(node))?))
+        Some((sent, items.request(now, time, bytes, self.options_for(node))?))
     }
 
     /// The entries of a group that a holder lacks, and that are not on their way to it.
@@ -426,10 +458,9 @@ impl<W> Moving<W> {
         now: Instant,
         stored: &mut Stored<W>,
         from: Instance,
-        time: u64,
-        items: &[Item<'_>],
-        bases: &[(u32, Base)],
+        Copies { time, items, bases, ring }: Copies<'_>,
     ) -> Vec<u8> {
+        let is_handover = ring.is_some() && ring == self.view.as_ref().map(|view| view.ring.digest());
         let sender = self.sender(from, time);
         stored.clock.hear(now, time);
         let apart_since = self.outages.apart_since(from.node);
@@ -448,13 +479,13 @@ impl<W> Moving<W> {
             // Copies come from the owner, and entries that have moved go to it. Otherwise one of the two nodes has an outdated ring.
             let is_expected = is_mine || owner == Some(from.node);
             let Sender { peer, counts } = match sender {
-                Some(sender) if is_expected => sender,
+                Some(sender) if is_expected || is_handover && self.is_holder(key_hash, item.copies) => sender,
                 _ => {
                     refused.push(number);
                     continue;
                 }
             };
-            if is_mine && !counts {
+            if is_mine && !counts || !is_expected {
                 self.checks.add(now, stored.group(key_hash));
             }
             let source = Source { holder: counts.then_some(peer), apart_since };
@@ -531,18 +562,19 @@ impl<W> Moving<W> {
                 self.spread(now, entry.key, Some(sent.to));
                 continue;
             }
-            self.note_confirmed(now, stored, *entry, sent.peer);
             let held = stored.entries.get_by_number(entry.group.into(), entry.key).map(|held| held.place());
             if held.is_some_and(|key_hash| {
                 stored.access(key_hash) == Access::Elsewhere && self.owner(key_hash) == Some(sent.to)
             }) {
                 if outdated.binary_search(&number).is_ok() {
                     self.note_superseded(now, stored, entry.group, entry.key, None);
+                    self.note_replicated(*entry);
                     unneeded.push(*entry);
                 }
                 // Perhaps this node need not keep it any longer.
                 self.checks.add(now, entry.group);
             }
+            self.note_confirmed(now, stored, *entry, sent.peer);
         }
         self.drop_together(stored, sent.to, unneeded);
     }

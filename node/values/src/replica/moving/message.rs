@@ -158,7 +158,7 @@ impl<'a> Items<'a> {
         now: Instant,
         time: u64,
         bytes: usize,
-        apart_since: Option<u64>,
+        mut options: RequestOptions,
     ) -> Option<Vec<u8>> {
         let bases = std::mem::take(&mut self.bases);
         if self.is_empty() {
@@ -168,29 +168,43 @@ impl<'a> Items<'a> {
         let request =
             if bases.is_empty() { Request::Copy { time, items } } else { Request::Edits { time, items, bases } };
         let mut body = encode_long(&request, 0, bytes);
-        // The longest entries fill a message.
-        if apart_since.is_some() && bytes < super::MESSAGE_BYTES_MAX_MIN / 2 {
-            codec::encode(&RequestOptions { apart_since, ..RequestOptions::default() }, &mut body);
+        // The longest entries leave room only for the ring.
+        options.apart_since.take_if(|_| bytes >= super::MESSAGE_BYTES_MAX_MIN / 2);
+        if options != RequestOptions::default() {
+            codec::encode(&options, &mut body);
         }
         Some(body)
     }
 }
 
 /// What may follow a claim since 0.1.3, and offers and copies since 0.1.4.
-#[derive(Copy, Clone, PartialEq, Debug, Default, Serialize)]
+#[derive(Copy, Clone, PartialEq, Debug, Default)]
 pub(crate) struct RequestOptions {
     /// Whether the claimant takes cells from a store with another ring. See [`Appended::has_other_ring`].
     pub(crate) takes_other_ring: bool,
     /// Since 0.1.4: the HLC time since which the two stores were on two sides of a partition. The receiver may not know.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) apart_since: Option<u64>,
+    /// Since 0.1.5: the digest of the ring by which a former owner sends its open writes to the new holders.
+    pub(crate) ring: Option<u128>,
+}
+
+/// Leaves out the absent fields at the end.
+impl Serialize for RequestOptions {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match *self {
+            Self { takes_other_ring, apart_since: None, ring: None } => takes_other_ring.serialize(serializer),
+            Self { takes_other_ring, apart_since, ring: None } => (takes_other_ring, apart_since).serialize(serializer),
+            Self { takes_other_ring, apart_since, ring } => (takes_other_ring, apart_since, ring).serialize(serializer),
+        }
+    }
 }
 
 pub(crate) fn decode_request(bytes: &[u8]) -> Result<(Request<'_>, RequestOptions), Malformed> {
     let (request, rest) = codec::decode_long_prefix(bytes)?;
     let (takes_other_ring, rest) = codec::decode_long_prefix(rest).unwrap_or_default();
-    let apart_since = codec::decode_long(rest).unwrap_or_default();
-    Ok((request, RequestOptions { takes_other_ring, apart_since }))
+    let (apart_since, rest) = codec::decode_long_prefix(rest).unwrap_or_default();
+    let ring = codec::decode_long(rest).unwrap_or_default();
+    Ok((request, RequestOptions { takes_other_ring, apart_since, ring }))
 }
 
 /// What a store under epochs answers to one without. That one tries again, and passes its barrier alone.

@@ -7,7 +7,7 @@ use swimring_membership::{Instance, Instant, NodeId};
 use swimring_ring::KeyHash;
 
 use super::Moving;
-use super::message::{Request, RequestOptions, Response, Verdict};
+use super::message::{Request, Response, Verdict};
 use super::peer::Kind;
 use super::requests::Sent;
 use super::siblings::Family;
@@ -164,7 +164,7 @@ impl<W> Moving<W> {
         }
         self.peers.get_mut(&node)?.offers = groups;
         let time = stored.time(now);
-        let options = RequestOptions { apart_since: self.outages.apart_since(node), ..RequestOptions::default() };
+        let options = self.options_for(node);
         (!entries.is_empty()).then(|| (sent, encode(&(Request::Offer { time, entries }, options))))
     }
 
@@ -269,13 +269,14 @@ impl<W> Moving<W> {
                         entry.forget_all();
                         (entry.place(), entry.copies())
                     });
-                    self.note_confirmed(now, stored, *offered, sent.peer);
                     if *verdict == Verdict::Drop {
+                        self.note_replicated(*offered);
                         unneeded.push(*offered);
                     } else if kept.is_some_and(|(key_hash, copies)| !self.is_holder(key_hash, copies)) {
                         // The owner does not know the latest ring yet.
                         self.checks.add(now + LATER, offered.group);
                     }
+                    self.note_confirmed(now, stored, *offered, sent.peer);
                 }
             }
         }

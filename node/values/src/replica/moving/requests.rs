@@ -10,8 +10,9 @@ use super::Moving;
 use super::claims::{AskedGroup, Seniority};
 use super::comparing::ComparedEntries;
 use super::conflicts::Source;
+use super::copies::Copies;
 use super::delays::deduct_delay;
-use super::message::{self, Appended, Request, Response};
+use super::message::{self, Appended, Request, RequestOptions, Response};
 use super::peer::Kind;
 use super::pulling::split_manifests;
 use super::window::Window;
@@ -220,6 +221,10 @@ impl<W> Moving<W> {
         }
     }
 
+    pub(super) fn options_for(&self, node: NodeId) -> RequestOptions {
+        RequestOptions { apart_since: self.outages.apart_since(node), ..RequestOptions::default() }
+    }
+
     /// Handles the answer to a request.
     pub(crate) fn handle_answer(&mut self, now: Instant, stored: &mut Stored<W>, id: u64, answer: RequestOutcome<'_>) {
         if let RequestOutcome::Body(body) = answer
@@ -418,9 +423,13 @@ impl<W> Moving<W> {
                 stored.clock.hear(now, time);
                 self.handle_claim(now, stored, from, ring, &groups, options)
             }
-            Request::Copy { time, items } => self.handle_copies(now, stored, from, time, &items, &[]),
+            Request::Copy { time, items } => {
+                self.handle_copies(now, stored, from, Copies { time, items: &items, bases: &[], ring: options.ring })
+            }
             Request::Offer { time, entries } => self.handle_offers(now, stored, from, time, &entries),
-            Request::Edits { time, items, bases } => self.handle_copies(now, stored, from, time, &items, &bases),
+            Request::Edits { time, items, bases } => {
+                self.handle_copies(now, stored, from, Copies { time, items: &items, bases: &bases, ring: options.ring })
+            }
             Request::Compare { time, manifests } => self.handle_comparison(now, stored, from, time, manifests),
             Request::Barrier(question) => self.handle_barrier_question(now, stored, from, &question),
         }

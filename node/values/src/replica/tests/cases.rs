@@ -227,3 +227,22 @@ fn an_owner_that_is_sent_an_old_version_makes_the_missing_copies_of_the_new_one_
     cluster.deliver_all();
     assert!(!is_refused(&mut cluster));
 }
+
+#[test]
+fn a_write_that_is_open_while_its_key_moves_is_acknowledged_only_with_both_copies() {
+    let mut cluster = Cluster::new(4, 2, Trouble::Crashes);
+    cluster.has_transfers = true;
+    for node in 0..4 {
+        cluster.write(node, 0, false);
+    }
+    let owner = cluster.writes.values().next().expect("the owner waits for the copies").node;
+    cluster.become_(owner, Draining);
+    for node in 0..4 {
+        cluster.meet(owner, node);
+    }
+    while !cluster.writes.is_empty() {
+        cluster.deliver(0);
+    }
+    let stores = cluster.nodes.iter().filter_map(|node| node.store.as_ref());
+    assert!(stores.filter(|store| store.entries().find(key_hash(0), KEYS[0]).is_some()).count() >= 3);
+}

@@ -319,7 +319,7 @@ fn an_owner_with_another_ring_hands_over_no_key_twice() {
     observe(&mut owner, now, &ring);
     let mut gives_cells = |ring: u128| {
         let claim = Request::Claim { ring, time: 0, groups: vec![(0, None)] };
-        let claim = encode(&(claim, RequestOptions { takes_other_ring: true, apart_since: None }));
+        let claim = encode(&(claim, RequestOptions { takes_other_ring: true, ..RequestOptions::default() }));
         let answer = owner.handle_request(now, process(1), &claim);
         matches!(decode(&answer), Ok(Response::Have { groups, .. }) if !groups[0].served.is_empty())
     };
