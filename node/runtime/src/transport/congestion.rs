@@ -8,11 +8,15 @@
 //! between neighbours none is. One large body would then keep a CPU busy at each end, and all other calls of
 //! both nodes would wait. Cubic does not hear of a few losses while no queue builds up. It would take them for congestion, and carry
 //! only 300 kB/s over a path of 80 ms that loses 0.5 % of its packets.
+//!
+//! A connection for calls whose whole window is lost may still send a packet every [`STALLED_AFTER`]. QUIC's own probes double their
+//! pauses, so a short partition, or a queue that other connections keep full, would stall it for seconds.
 
 use std::any::Any;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use quinn::Runtime;
 use quinn::congestion::{Controller, ControllerFactory, CubicConfig};
 use quinn_proto::RttEstimator;
 
@@ -132,6 +136,9 @@ impl Losses {
     }
 }
 
+/// After this time and two round trips without an acknowledgement, the window has room for one more packet.
+const STALLED_AFTER: Duration = Duration::from_millis(50);
+
 /// Cubic, with an upper limit for the window.
 pub(crate) struct ClampedCubic {
     cubic: Box<dyn Controller>,
@@ -139,21 +146,36 @@ pub(crate) struct ClampedCubic {
     /// The smoothed round trip.
     round_trip: Duration,
     losses: Losses,
+    /// An upper bound, because it includes acknowledgements.
+    in_flight_bytes: u64,
+    stalls_at: Instant,
+    runtime: Arc<dyn Runtime>,
 }
 
 impl ClampedCubic {
-    fn new(now: Instant, mtu: u16) -> Self {
+    fn new(now: Instant, mtu: u16, runtime: Arc<dyn Runtime>) -> Self {
         Self {
             cubic: Arc::new(CubicConfig::default()).build(now, mtu),
             min_round_trip: MinRoundTrip::new(now),
             round_trip: Duration::ZERO,
             losses: Losses::default(),
+            in_flight_bytes: 0,
+            stalls_at: now + STALLED_AFTER,
+            runtime,
         }
+    }
+
+    fn postpone_stall(&mut self, now: Instant) {
+        self.stalls_at = now + STALLED_AFTER + 2 * self.round_trip;
     }
 }
 
 impl Controller for ClampedCubic {
     fn on_sent(&mut self, now: Instant, bytes: u64, last_packet_number: u64) {
+        self.in_flight_bytes += bytes;
+        if now >= self.stalls_at {
+            self.postpone_stall(now);
+        }
         self.cubic.on_sent(now, bytes, last_packet_number);
     }
 
@@ -167,6 +189,8 @@ impl Controller for ClampedCubic {
     }
 
     fn on_end_acks(&mut self, now: Instant, in_flight: u64, app_limited: bool, largest: Option<u64>) {
+        self.in_flight_bytes = in_flight;
+        self.postpone_stall(now);
         self.cubic.on_end_acks(now, in_flight, app_limited, largest);
     }
 
@@ -184,11 +208,13 @@ impl Controller for ClampedCubic {
     }
 
     fn window(&self) -> u64 {
-        self.cubic.window().min(self.min_round_trip.clamp())
+        let window = self.cubic.window().min(self.min_round_trip.clamp());
+        let with_next_packet = self.in_flight_bytes + u64::from(CALLS_PACKET_BYTES_MAX) + 1;
+        if window < with_next_packet && self.runtime.now() >= self.stalls_at { with_next_packet } else { window }
     }
 
     fn clone_box(&self) -> Box<dyn Controller> {
-        Box::new(Self { cubic: self.cubic.clone_box(), ..*self })
+        Box::new(Self { cubic: self.cubic.clone_box(), runtime: Arc::clone(&self.runtime), ..*self })
     }
 
     fn initial_window(&self) -> u64 {
@@ -201,12 +227,12 @@ impl Controller for ClampedCubic {
 }
 
 /// Creates a [`ClampedCubic`] for each connection.
-#[derive(Copy, Clone, Debug)]
-pub(crate) struct ClampedCubicFactory;
+#[derive(Debug)]
+pub(crate) struct ClampedCubicFactory(pub(crate) Arc<dyn Runtime>);
 
 impl ControllerFactory for ClampedCubicFactory {
     fn build(self: Arc<Self>, now: Instant, current_mtu: u16) -> Box<dyn Controller> {
-        Box::new(ClampedCubic::new(now, current_mtu))
+        Box::new(ClampedCubic::new(now, current_mtu, Arc::clone(&self.0)))
     }
 }
 
@@ -219,7 +245,18 @@ mod tests {
     const MS: Duration = Duration::from_millis(1);
 
     fn calls(now: Instant) -> ClampedCubic {
-        ClampedCubic::new(now, MTU)
+        ClampedCubic::new(now, MTU, Arc::new(quinn::TokioRuntime))
+    }
+
+    #[test]
+    fn a_window_that_is_lost_as_a_whole_lets_one_more_packet_out() {
+        let began = Instant::now().checked_sub(STALLED_AFTER).unwrap();
+        let mut calls = calls(began);
+        let full = calls.initial_window();
+        calls.on_sent(began, full, 1);
+        assert!(calls.window() > full + u64::from(MTU));
+        calls.on_sent(began + ROUND_TRIP_PERIOD, MTU.into(), 2);
+        assert_eq!(calls.window(), full);
     }
 
     /// Whether the window shrinks on a path of 80 ms, if so much of a megabyte is lost.

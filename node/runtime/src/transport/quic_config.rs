@@ -10,6 +10,7 @@ use swimring_proto::hello::Class;
 use super::congestion::{ACK_DELAY_MAX, ClampedCubicFactory, ConstantWindow, PACKETS_UNACKNOWLEDGED};
 use super::keep_alive::{GOSSIP_WINDOW, calls_interval};
 use super::stream_limits::{ConnectionLimits, DUPLEX_BYTES};
+use super::system::Clock;
 use super::tls::IdleTimeouts;
 
 /// The most bytes of datagrams that wait to be sent on a connection.
@@ -27,7 +28,7 @@ const STREAM_WINDOW: u32 = DUPLEX_BYTES as u32;
 
 /// quinn's defaults are meant for the open internet. A cluster needs few streams (quinn allocates each allowed one
 /// when it connects), bounded windows, a short estimate for the first round trip, and connections that stay open.
-pub(super) fn transport_config(class: Class, idle: IdleTimeouts, peer: IpAddr) -> TransportConfig {
+pub(super) fn transport_config(class: Class, idle: IdleTimeouts, peer: IpAddr, clock: &Clock) -> TransportConfig {
     let mut config = TransportConfig::default();
     config.initial_rtt(Duration::from_millis(20));
     let int = VarInt::from_u32;
@@ -50,7 +51,7 @@ pub(super) fn transport_config(class: Class, idle: IdleTimeouts, peer: IpAddr) -
             config.send_window(limits.send_window);
             // A handler may run for longer than a connection may be silent.
             config.keep_alive_interval(Some(calls_interval(idle.calls)));
-            config.congestion_controller_factory(Arc::new(ClampedCubicFactory));
+            config.congestion_controller_factory(Arc::new(ClampedCubicFactory(clock.system().runtime())));
             config.datagram_receive_buffer_size(None);
             let mut acknowledgements = quinn::AckFrequencyConfig::default();
             acknowledgements.ack_eliciting_threshold(int(PACKETS_UNACKNOWLEDGED)).max_ack_delay(Some(ACK_DELAY_MAX));

@@ -110,7 +110,7 @@ impl Tls {
             Class::Gossip => current.gossip.clone(),
             Class::Calls => current.calls.clone(),
         };
-        config.transport_config(Arc::new(transport_config(class, self.idle, peer)));
+        config.transport_config(Arc::new(transport_config(class, self.idle, peer, &self.time.0)));
         config
     }
 
@@ -122,7 +122,7 @@ impl Tls {
         tls.dangerous().set_certificate_verifier(Arc::new(current.peer_verifier(expect)));
         let tls = QuicClientConfig::try_from(tls).expect("TLS 1.3 with the initial cipher suite, which ring has");
         let mut config = quinn::ClientConfig::new(Arc::new(tls));
-        config.transport_config(Arc::new(transport_config(class, self.idle, peer)));
+        config.transport_config(Arc::new(transport_config(class, self.idle, peer, &self.time.0)));
         config
     }
 
