@@ -40,6 +40,8 @@ impl Formats {
     pub const LINEAGE: Self = Self(2_048);
     /// Transfers: the node's store compares manifests, and lets other stores pull entries in pieces.
     pub const TRANSFERS: Self = Self(4_096);
+    /// Quick removal: the node expects that a member may be removed before its lease has ended.
+    pub const QUICK_REMOVAL: Self = Self(8_192);
 
     /// All formats that this release understands.
     pub const OWN: Self = Self(
@@ -55,7 +57,8 @@ impl Formats {
             | Self::HIGH_FENCES.0
             | Self::JOBS.0
             | Self::LINEAGE.0
-            | Self::TRANSFERS.0,
+            | Self::TRANSFERS.0
+            | Self::QUICK_REMOVAL.0,
     );
 
     /// Whether all formats in `others` are among these.

@@ -12,6 +12,7 @@ mod health;
 mod identity;
 mod invariants;
 mod join;
+mod leases;
 mod loss;
 mod observer_reports;
 mod overlay;
@@ -37,6 +38,7 @@ pub use self::founding::Founding;
 use self::health::LastHeard;
 use self::identity::LocalNode;
 use self::join::{Joiner, ListPart};
+use self::leases::Leases;
 pub use self::loss::Loss;
 use self::observer_reports::ObserverReports;
 use self::overlay::Overlay;
@@ -145,6 +147,7 @@ pub(crate) enum Timer {
     Heal,
     Mesh,
     Compare,
+    Lease(NodeId),
     Reap(NodeId),
 }
 
@@ -176,8 +179,7 @@ pub struct Membership {
     roster: Roster,
     rumours: Rumours,
     suspicions: BTreeMap<NodeId, Suspicion>,
-    /// See [`enforce_suspicion_floor`](Self::enforce_suspicion_floor).
-    enforces_floor: bool,
+    leases: Leases,
     observer_reports: ObserverReports,
     overlay: Overlay,
     prober: Prober,
@@ -225,7 +227,7 @@ impl Membership {
             roster,
             rumours: Rumours::default(),
             suspicions: BTreeMap::new(),
-            enforces_floor: false,
+            leases: Leases::default(),
             last_heard: LastHeard::default(),
             health: 0,
             overload: Overload::default(),
@@ -371,6 +373,7 @@ impl Membership {
                 Timer::Heal => self.on_heal_round(now),
                 Timer::Mesh => self.on_mesh_again(),
                 Timer::Compare => self.on_compare_due(now),
+                Timer::Lease(id) => self.forget_lease(id),
                 Timer::Reap(id) => self.on_reap_due(now, id),
             }
         }

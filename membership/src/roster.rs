@@ -216,6 +216,11 @@ impl Roster {
         self.version
     }
 
+    /// Something has changed about a member that its row does not show.
+    pub(crate) fn raise_version(&mut self) {
+        self.version += 1;
+    }
+
     /// A digest of the owners of keys with their weights and zones: the sum of a hash per owner.
     pub fn owners_digest(&self) -> u128 {
         self.owners

@@ -334,11 +334,16 @@ impl Swimring {
     /// Subscribes to ring changes. Each is sent before the view that uses the new ring. A receiver that falls behind
     /// gets an error with the number of missed changes.
     pub fn ring_changes(&self) -> broadcast::Receiver<RingChange> {
+        self.host.keep_ring_exclusive();
         self.host.ring_changes()
     }
 
     /// The arcs that this node loses, wins, and expects to lose or win: for applications that keep state by key.
+    ///
+    /// Under the majority rule, a node that has called this or [`ring_changes`](Self::ring_changes) takes the arcs of a
+    /// crashed member only when that member's lease has ended. Its values then wait for about 5 s too.
     pub fn arc_events(&self) -> ArcEvents {
+        self.host.keep_ring_exclusive();
         self.host.arc_events()
     }
 

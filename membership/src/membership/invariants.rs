@@ -41,6 +41,10 @@ impl Membership {
                 assert!(self.has_timer(Timer::Reap(id)), "a member that is gone is reaped");
             }
         }
+        for id in self.leaseholders() {
+            assert_eq!(self.roster.get(id).map(|member| member.state), Some(State::Down), "a leaseholder is down");
+            assert!(self.has_timer(Timer::Lease(id)), "each lease ends");
+        }
         for state in [State::Alive, State::Suspect, State::Down, State::Left] {
             assert_eq!(self.roster.count(state), counts[state as usize], "the roster counts its members");
         }

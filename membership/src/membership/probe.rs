@@ -8,6 +8,7 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use self::hints::ShortProbe;
 use super::health::Answers;
 use super::purpose::Purpose;
 use super::relay::Relay;
@@ -17,9 +18,10 @@ use super::{Delivery, Membership, Outgoing, Timer};
 use crate::wire::{Belief, Header};
 use crate::{Incarnation, Instant, NodeId, Peer, Rng, State};
 
+mod hints;
 mod search;
 
-/// Most extra probes because of suspicions in a row. One more is allowed each period.
+/// Most extra probes because of suspicions and stalled calls in a row. One more is allowed each period.
 const EXTRA_PROBES_MAX: u32 = 8;
 /// Most probes in flight.
 const PROBES_MAX: usize = 1_024;
@@ -61,6 +63,7 @@ pub(super) struct Prober {
     probes: BTreeMap<u32, Probe>,
     pub(super) relays: BTreeMap<u32, Relay>,
     round_trips: BTreeMap<NodeId, Duration>,
+    short_probes: BTreeMap<NodeId, ShortProbe>,
     /// How many rounds were skipped since the last probe because of poor local health.
     skipped_rounds: u32,
     /// The time of the last round, skipped ones included.
@@ -91,6 +94,7 @@ impl Prober {
             probes: BTreeMap::new(),
             relays: BTreeMap::new(),
             round_trips: BTreeMap::new(),
+            short_probes: BTreeMap::new(),
             skipped_rounds: 0,
             last_round_at: Instant::ORIGIN,
             search_width: 0,
@@ -119,6 +123,7 @@ impl Prober {
     /// Drops what is kept of a reaped member.
     pub(super) fn forget(&mut self, id: NodeId) {
         self.round_trips.remove(&id);
+        self.short_probes.remove(&id);
     }
 
     pub(super) fn next_seq(&mut self) -> u32 {
@@ -246,12 +251,18 @@ impl Membership {
         }
     }
 
-    /// Probes one more member after a new suspicion, because members often die together. A node in poor health does
-    /// not.
-    pub(super) fn probe_one_more(&mut self, now: Instant, suspect: NodeId, incarnation: Incarnation) {
+    /// Whether an extra probe is allowed, which then counts. A node in poor health makes none.
+    fn take_extra_probe(&mut self, now: Instant) -> bool {
         let is_healthy = self.health == 0 && self.slowdown() == 1;
-        if self.joiner.joined && is_healthy && self.prober.extra_probes > 0 && now >= self.prober.settled_at {
-            self.prober.extra_probes -= 1;
+        let is_allowed =
+            self.joiner.joined && is_healthy && self.prober.extra_probes > 0 && now >= self.prober.settled_at;
+        self.prober.extra_probes -= u32::from(is_allowed);
+        is_allowed
+    }
+
+    /// Probes one more member after a new suspicion, because members often die together.
+    pub(super) fn probe_one_more(&mut self, now: Instant, suspect: NodeId, incarnation: Incarnation) {
+        if self.take_extra_probe(now) {
             match self.extra_target(suspect, incarnation) {
                 Some(peer) => self.start_probe(now, peer, Purpose::Check),
                 None => self.probe_next(now, Purpose::Check),
@@ -296,20 +307,11 @@ impl Membership {
             }
             return;
         }
-        let period = self.config.period(self.roster.present_count());
-        let timeout = match purpose {
-            Purpose::Rival { .. } | Purpose::Claim { .. } => (period * (self.health + 1)).max(DIAL_TIME),
-            _ if purpose.is_thorough() && self.overlay.observes(target.id) => period * (self.health + 1),
-            Purpose::Control => period.max(DIAL_TIME),
-            // This node and its helpers may all have to open a connection to the target first.
-            _ if purpose.is_thorough() => (period * (self.health + 1)).max(DIAL_TIME * 2),
-            _ => (period * 2).max(DIAL_TIME),
-        };
         let probe = Probe {
             target,
             purpose,
             started: now,
-            deadline: now + timeout.max(period * self.slowdown()),
+            deadline: now + self.probe_timeout(target, purpose),
             evidence_from: now,
             step: 0,
             sent: 0,
@@ -325,6 +327,20 @@ impl Membership {
         self.on_probe_step(now, now, seq);
     }
 
+    fn probe_timeout(&self, target: Peer, purpose: Purpose) -> Duration {
+        let period = self.config.period(self.roster.present_count());
+        let timeout = match purpose {
+            Purpose::ClosedPort { .. } => return self.short_probe_timeout(target.id),
+            Purpose::Rival { .. } | Purpose::Claim { .. } => (period * (self.health + 1)).max(DIAL_TIME),
+            _ if purpose.is_thorough() && self.overlay.observes(target.id) => period * (self.health + 1),
+            Purpose::Control => period.max(DIAL_TIME),
+            // This node and its helpers may all have to open a connection to the target first.
+            _ if purpose.is_thorough() => (period * (self.health + 1)).max(DIAL_TIME * 2),
+            _ => (period * 2).max(DIAL_TIME),
+        };
+        timeout.max(period * self.slowdown())
+    }
+
     /// Sends the next ping, asks the helpers, or ends the probe, whichever is due.
     pub(super) fn on_probe_step(&mut self, now: Instant, due: Instant, seq: u32) {
         let floor = self.config.probe_step_floor;
@@ -333,10 +349,16 @@ impl Membership {
             return;
         };
         if now >= probe.deadline {
-            return self.on_probe_timeout(now, due, seq);
+            return match probe.purpose {
+                Purpose::ClosedPort { incarnation } => self.on_short_probe_timeout(now, due, seq, incarnation),
+                _ => self.on_probe_timeout(now, due, seq),
+            };
         }
         let timeout = probe.deadline.since(probe.started);
-        let helpers_at = probe.started + timeout * HELPERS_AT_STEP / STEPS;
+        let helpers_at = match probe.purpose {
+            Purpose::ClosedPort { .. } => probe.started,
+            _ => probe.started + timeout * HELPERS_AT_STEP / STEPS,
+        };
         let lacks_helpers = probe.purpose.is_thorough() && !probe.helpers_asked;
         let ask_helpers = lacks_helpers && now >= helpers_at;
         let target = probe.target;
@@ -447,7 +469,10 @@ impl Membership {
             self.prober.note_round(now, false);
         }
         let mut cost = 0;
-        if matches!(probe.purpose, Purpose::Round | Purpose::Check | Purpose::FinalProbe { .. }) {
+        if matches!(
+            probe.purpose,
+            Purpose::Round | Purpose::Check | Purpose::FinalProbe { .. } | Purpose::ClosedPort { .. }
+        ) {
             self.stats.probes_failed += 1;
             let period = self.config.period(self.roster.present_count());
             let others_answer = self.prober.answers.two_in_a_row_since(probe.evidence_from)
@@ -463,7 +488,7 @@ impl Membership {
             }
         }
         match probe.purpose {
-            Purpose::Round | Purpose::Check => {
+            Purpose::Round | Purpose::Check | Purpose::ClosedPort { .. } => {
                 self.accuse(now, probe.target);
                 if let Some(suspicion) = self.suspicions.get_mut(&id) {
                     suspicion.cost += cost;
@@ -578,7 +603,7 @@ impl Membership {
                     self.start_probe(now, probe.target, Purpose::Control);
                 }
             }
-            Purpose::Check | Purpose::Challenge { .. } | Purpose::Confirm => {}
+            Purpose::Check | Purpose::ClosedPort { .. } | Purpose::Challenge { .. } | Purpose::Confirm => {}
         }
     }
 

@@ -13,6 +13,8 @@ pub(super) enum Purpose {
     /// The last probe of a suspect before it is removed. Silence removes it, if it is still suspected at this
     /// incarnation.
     FinalProbe { incarnation: Incarnation },
+    /// Its host says that nothing listens at its port. The probe is short, and conclusive silence removes this incarnation.
+    ClosedPort { incarnation: Incarnation },
     /// A peer considers the member suspect or dead, but it is alive here. The probe asks it to refute that. Silence
     /// starts a suspicion.
     Challenge { accusation: (State, Incarnation), by: NodeId },
@@ -37,7 +39,15 @@ pub(super) enum Purpose {
 impl Purpose {
     /// Whether the probe also uses helpers and a stream, and checks this node's own health before it fails.
     pub(super) fn is_thorough(self) -> bool {
-        matches!(self, Self::Round | Self::Check | Self::FinalProbe { .. } | Self::Rival { .. } | Self::Claim { .. })
+        matches!(
+            self,
+            Self::Round
+                | Self::Check
+                | Self::FinalProbe { .. }
+                | Self::ClosedPort { .. }
+                | Self::Rival { .. }
+                | Self::Claim { .. }
+        )
     }
 
     /// Whether one probe serves both purposes.

@@ -22,6 +22,8 @@ pub(super) struct Suspicion {
     pub(super) incarnation: Incarnation,
     pub(super) started: Instant,
     timeout: TimeoutBounds,
+    /// How much of the timeout had passed when the suspicion started.
+    head_start: Duration,
     accusers: Vec<NodeId>,
     /// Whether the final probe is in flight.
     pub(super) final_probe: bool,
@@ -53,6 +55,7 @@ impl Suspicion {
             incarnation,
             started: now,
             timeout,
+            head_start: Duration::ZERO,
             accusers,
             final_probe: false,
             removal_at: None,
@@ -102,7 +105,8 @@ impl Suspicion {
     /// the timeout to the minimum at once.
     pub(super) fn deadline(&self) -> Instant {
         let confirmed = self.accusers.len() as u32 - 1;
-        self.started + if self.unlisted { self.timeout.min } else { self.timeout.after(confirmed) }
+        let timeout = if self.unlisted { self.timeout.min } else { self.timeout.after(confirmed) };
+        self.started + timeout.saturating_sub(self.head_start)
     }
 }
 
@@ -205,10 +209,14 @@ impl Membership {
         }
     }
 
-    /// Gives each suspect the whole [`suspicion_floor`](crate::Settings::suspicion_floor), even if another member reports it down.
-    /// Leases that are no longer than that have then ended before a member is removed.
-    pub fn enforce_suspicion_floor(&mut self) {
-        self.enforces_floor = true;
+    /// Calls wait for the suspect. So most of the silence during the probe that failed counts towards its timeout.
+    pub(super) fn hasten_suspicion(&mut self, now: Instant, id: NodeId) {
+        let period = self.config.period(self.roster.present_count());
+        let is_new = |suspicion: &Suspicion| suspicion.head_start.is_zero() && now < suspicion.deadline() - period;
+        if self.suspicions.get(&id).is_some_and(is_new) && self.all_expect_quick_removals() {
+            self.suspicions.entry(id).and_modify(|suspicion| suspicion.head_start = period * 3 / 5);
+            self.arm_suspicion(now, id);
+        }
     }
 
     /// Sends the suspect its final probe. If it does not answer, it is removed.
@@ -217,11 +225,12 @@ impl Membership {
             return;
         };
         let period = self.config.period(self.roster.present_count());
+        let delay = self.removal_delay();
         if let Some(suspicion) = self.suspicions.get_mut(&id)
             && !suspicion.final_probe
         {
-            let earliest = suspicion.started + self.config.suspicion_floor - period;
-            if self.enforces_floor && now < earliest {
+            let earliest = suspicion.started + delay.saturating_sub(period);
+            if now < earliest {
                 self.timers.set(Timer::Suspicion(id), earliest);
                 return;
             }

@@ -208,6 +208,11 @@ impl Membership {
             suspicion = self.suspicions.remove(&id);
             self.timers.cancel(Timer::Suspicion(id));
         }
+        if state != State::Down {
+            self.forget_lease(id);
+        } else if let Some(suspicion) = &suspicion {
+            self.await_lease(now, id, suspicion.started);
+        }
         if before.is_some_and(|(state, _)| state == State::Alive) && state != State::Alive {
             self.limit_confirmations_to_living(now);
         }
@@ -242,7 +247,7 @@ impl Membership {
                         self.contacts.add_lost(peer, self.config.contacts_max);
                     }
                     self.reconciler.forget(id);
-                    self.timers.set(Timer::Reap(id), now + self.config.reap_after);
+                    self.timers.set(Timer::Reap(id), now + self.reap_after());
                 }
                 _ => {}
             }

@@ -12,6 +12,7 @@ pub use self::reasons::Reason;
 pub(crate) use self::reasons::{Diagnosis, Reasons, Wording};
 pub(crate) use self::rivals::Rivals;
 
+pub(crate) mod crash_loop;
 mod gate;
 mod probation;
 mod reasons;

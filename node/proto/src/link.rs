@@ -14,6 +14,7 @@ use swimring_membership::codec::Malformed;
 use swimring_membership::{Instance, Instant};
 
 pub use self::attempts::{Arrival, CutOff, Opening, Outbound, Payload};
+pub use self::connection::REMINDED_AFTER;
 use self::connection::{Connection, SILENT_AFTER};
 use self::queues::{Queued, Queues, StreamKind};
 pub use self::upkeep::UPKEEP_EVERY;
@@ -37,9 +38,6 @@ const TRUSTED_SILENCE: Duration = Duration::from_millis(1_500);
 const TRUSTED_SILENCE_OF_EXCHANGES: Duration = Duration::from_millis(5);
 /// After this time the clocks are compared again before any call. By then they may have drifted 0.2 s apart.
 const CLOCK_TRUSTED_FOR: Duration = Duration::from_secs(200);
-
-/// Most attempts that wait for a process that does not answer. Further ones fail at once.
-const WAITING_FOR_SILENT_MAX: usize = 64;
 
 /// Limits of the calls to one process.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
@@ -132,11 +130,13 @@ impl<T, B: AsRef<[u8]> + Clone> Link<T, B> {
     /// accepting end has only the `clock` of the hello, so it asks for the clock again to measure the offset.
     pub fn connected(&mut self, now: Instant, id: ConnId, asked: Option<Instant>, clock: Instant) {
         let mut conn = Connection::new(now, id);
-        match asked {
-            Some(asked) => self.update_timebase(now, Timebase::measured(asked, clock, now)),
-            None => conn.ask_clock(now),
+        if asked.is_none() {
+            conn.ask_clock(now);
         }
         self.conns.push(conn);
+        if let Some(asked) = asked {
+            self.update_timebase(now, Timebase::measured(asked, clock, now));
+        }
         self.choose_preferred();
     }
 
@@ -173,8 +173,8 @@ impl<T, B: AsRef<[u8]> + Clone> Link<T, B> {
     /// has to answer first or its clock is not known well enough. In that case asks for the clock, unless that was done.
     fn clock_for(&mut self, now: Instant, idempotent: bool) -> Option<Timebase> {
         let conn = self.conns.first_mut().filter(|conn| conn.takes_calls())?;
-        let is_silent = !idempotent && conn.is_quiet(now, TRUSTED_SILENCE);
-        if is_silent || self.timebase.is_none() || now.since(self.compared) > CLOCK_TRUSTED_FOR {
+        let may_be_lost = !idempotent && (conn.is_quiet(now, TRUSTED_SILENCE) || conn.is_answer_late(now));
+        if may_be_lost || self.timebase.is_none() || now.since(self.compared) > CLOCK_TRUSTED_FOR {
             self.ask_before_calls(now);
             return None;
         }
@@ -192,8 +192,10 @@ impl<T, B: AsRef<[u8]> + Clone> Link<T, B> {
     fn update_timebase(&mut self, now: Instant, new: Timebase) {
         self.compared = now;
         self.has_answered = true;
-        if self.timebase.is_none_or(|held| new.error(now) <= held.error(now)) {
-            self.timebase = Some(new);
+        let best = self.timebase.filter(|held| held.error(now) < new.error(now)).unwrap_or(new);
+        self.timebase = Some(best);
+        for conn in &mut self.conns {
+            conn.round_trip = best.round_trip();
         }
     }
 
@@ -238,7 +240,8 @@ impl<T, B: AsRef<[u8]> + Clone> Link<T, B> {
 
     /// When the driver must call [`expire`](Self::expire) next, to end late attempts and to check a silent process.
     pub fn next_check(&self, now: Instant) -> Option<Instant> {
-        let soon = (self.in_flight_count() > 0).then(|| now + ASKED_AFTER);
+        let pause = if self.queued_count() > 0 { REMINDED_AFTER } else { ASKED_AFTER };
+        let soon = (self.in_flight_count() > 0).then(|| now + pause);
         self.earliest().into_iter().chain(soon).min()
     }
 
@@ -267,6 +270,12 @@ impl<T, B: AsRef<[u8]> + Clone> Link<T, B> {
     pub fn lacks_contact(&self, now: Instant) -> bool {
         let waits_for_dial = || self.unconnected_since.is_some_and(|since| now.since(since) >= ASKED_AFTER);
         self.conns.first().map_or_else(waits_for_dial, |conn| conn.is_overdue(now))
+    }
+
+    /// Whether calls wait for a process that ignores even requests for its clock, or a dial. Membership should probe it.
+    pub fn is_stalled(&self, now: Instant) -> bool {
+        let waits_for_dial = || self.unconnected_since.is_some_and(|since| now.since(since) >= REMINDED_AFTER);
+        self.conns.first().map_or_else(waits_for_dial, Connection::ignores_reminders)
     }
 
     /// Whether the other process reads its answers too slowly. Its calls are then refused.
@@ -311,13 +320,9 @@ impl<T, B: AsRef<[u8]> + Clone> Link<T, B> {
     /// Queues an attempt and returns its number.
     ///
     /// # Errors
-    /// The token, and the proof that the attempt was not sent, if too many attempts are in flight or too many wait for a
-    /// process that does not answer.
+    /// The token, and the proof that the attempt was not sent, if too many attempts are in flight.
     pub fn enqueue(&mut self, call: Outbound<B>, token: T) -> Result<u64, (T, NeverSent)> {
         let bytes = call.payload.body.as_ref().len();
-        if self.is_broken() && self.queued_count() >= WAITING_FOR_SILENT_MAX {
-            return Err((token, NeverSent::testify(Unsent::Silent)));
-        }
         if self.in_flight_count() >= self.limits.calls_max || self.queued.bytes() + bytes > self.limits.bytes_max {
             return Err((token, NeverSent::testify(Unsent::Full)));
         }
@@ -339,7 +344,7 @@ impl<T, B: AsRef<[u8]> + Clone> Link<T, B> {
     }
 
     /// When to call [`expire`](Self::expire) next. Handing over an attempt can bring this forward, so while any attempt
-    /// is open, ask again after [`ASKED_AFTER`] at most.
+    /// is open, ask [`next_check`](Self::next_check) instead.
     pub fn earliest(&self) -> Option<Instant> {
         self.earliest
     }

@@ -59,6 +59,8 @@ pub trait Electorate {
     /// The other present members whose release can vote.
     fn candidates(&self) -> impl Iterator<Item = NodeId>;
     fn is_candidate(&self, node: NodeId) -> bool;
+    /// Whether a member was removed, and may still have a lease. It keeps its vote for so long.
+    fn is_leaseholder(&self, node: NodeId) -> bool;
     /// Members without a weight never own keys, and often come and go in numbers. They vote only if there are no others.
     fn has_weight(&self, node: NodeId) -> bool;
     /// Whether a present member runs 0.1.2 or earlier.

@@ -165,6 +165,8 @@ impl Peers {
 
     /// Dials `target` even if there is a connection, to find out whether that works.
     pub fn dial_anew(&mut self, now: Instant, target: Target) -> Route {
+        // The last failure may have been that of an earlier process at this address.
+        self.waits.cancel(Wait::Retry(target));
         self.dial_unless_waiting(now, target, Need::NewConnection)
     }
 

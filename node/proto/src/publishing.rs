@@ -41,7 +41,7 @@ pub struct Publishing {
     agreement: Option<Arc<Agreement>>,
     /// The owners of the last edition.
     owners: Option<Arc<Owners>>,
-    /// The roster's digest of the members that ran services and work in the last edition.
+    /// A digest of the members that ran services and work in the last edition.
     servers: u128,
     transient_owners: TransientOwners,
     retaken: bool,
@@ -101,7 +101,8 @@ impl Publishing {
         let transient = self.transient_owners.next(Arc::clone(view.owners()));
         retaken |= transient.retaken;
         let same = self.owners.as_ref().is_some_and(|held| held.is_same(view.owners()));
-        let servers = membership.roster().servers_digest();
+        let leaseholders = membership.leaseholders().map(NodeId::to_u128);
+        let servers = leaseholders.fold(membership.roster().servers_digest(), u128::wrapping_add);
         let has_same_servers = std::mem::replace(&mut self.servers, servers) == servers;
         let takes_new_fence = !same || !has_same_servers || retaken || !transient.owners.is_empty();
         self.owners = Some(Arc::clone(view.owners()));

@@ -24,6 +24,11 @@ impl Timebase {
         Self { offset: (clock.as_nanos() as i64).wrapping_sub(middle.as_nanos() as i64), error: half, at: now }
     }
 
+    /// How long the answer took.
+    pub(crate) fn round_trip(&self) -> Duration {
+        self.error * 2
+    }
+
     /// The largest possible error of the estimate by now.
     pub(crate) fn error(&self, now: Instant) -> Duration {
         self.error + Duration::from_nanos(now.since(self.at).as_nanos() as u64 / 1_000_000 * DRIFT_PPM)

@@ -34,6 +34,8 @@ pub struct View {
     fence: u64,
     agreement: Option<Arc<Agreement>>,
     members: Members,
+    /// `None`: the same as `members`.
+    members_by_lease: Option<Members>,
     owners: Arc<Owners>,
     /// Computed for the first call.
     roles: Arc<OnceLock<Roles>>,
@@ -67,6 +69,7 @@ impl View {
             fence: membership.fence(),
             agreement: None,
             members: membership.roster().members().clone(),
+            members_by_lease: membership.members_by_lease(),
             owners: same.unwrap_or_else(owners),
             roles: Arc::default(),
             placement,
@@ -171,6 +174,17 @@ impl View {
     /// All members, sorted by id, including this node.
     pub fn members(&self) -> impl DoubleEndedIterator<Item = &Member> {
         self.members.iter().map(|(_, member)| member)
+    }
+
+    /// All members, as services and work see them: one that was removed is still a suspect until its lease has ended.
+    pub(crate) fn members_by_lease(&self) -> impl Iterator<Item = &Member> {
+        self.members_by_lease.as_ref().unwrap_or(&self.members).iter().map(|(_, member)| member)
+    }
+
+    /// Whether a member that was removed may still serve under its lease.
+    #[doc(hidden)]
+    pub fn has_leaseholders(&self) -> bool {
+        self.members_by_lease.is_some()
     }
 
     /// The member `id`.

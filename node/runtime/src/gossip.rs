@@ -43,6 +43,7 @@ use crate::state::State as StateDirectory;
 use crate::telemetry::event_log::EventLog;
 use crate::telemetry::metrics;
 use crate::telemetry::write_timer::WriteTimer;
+use crate::transport::closed_ports::ClosedPorts;
 use crate::transport::endpoint::{DialError, Established, Port, TransportKeys, close, close_code};
 use crate::transport::handshake_limiter::HandshakePermit;
 use crate::transport::quic_config::DATAGRAM_BYTES_MAX;
@@ -93,7 +94,10 @@ pub(crate) enum Input {
     /// A dial of this peer's port for calls has ended. True if the peer was reached.
     CallsDialled(Peer, bool),
     StreamDone(ConnId),
-    /// A member does not answer calls.
+    /// The host at this address says that nothing listens there.
+    PortUnreachable(SocketAddr),
+    /// A member does not answer calls: for a moment, and for long.
+    CallsStalled(NodeId),
     CallsUnanswered(NodeId),
     Heartbeat(Heartbeat),
     /// A request of the application.
@@ -115,6 +119,19 @@ pub(crate) struct Gossip {
     pub(crate) write_timer: Arc<Lock<WriteTimer>>,
     /// When the application has cordoned the node, if it has.
     pub(crate) cordoned_since: Lock<Option<Instant>>,
+}
+
+impl Gossip {
+    /// Where a port reports its ICMP errors.
+    pub(crate) fn closed_ports(&self) -> Arc<ClosedPorts> {
+        let inbox = self.inbox.downgrade();
+        ClosedPorts::reporting_to(move |address| {
+            if let Some(inbox) = inbox.upgrade() {
+                // Dropped if the thread is busy. Its timeouts then find the dead process.
+                _ = inbox.try_send(Input::PortUnreachable(address));
+            }
+        })
+    }
 }
 
 /// Members that ask this node to dial their port for calls, because they want to know whether it can be reached.
@@ -166,8 +183,9 @@ pub(crate) fn start(start: GossipStart) -> io::Result<(Gossip, ToDial)> {
         cordoned_since: Lock::default(),
     };
     let runtime = DriverRuntime::new(has_threads)?;
-    let port =
-        runtime.within(|| Port::open(Class::Gossip, start.socket, &start.system, start.tls, start.keys, None))?;
+    let port = runtime.within(|| {
+        Port::open(Class::Gossip, start.socket, &start.system, start.tls, start.keys, None, gossip.closed_ports())
+    })?;
     let driver = Driver {
         control: start.control,
         state: start.state,
@@ -292,6 +310,7 @@ impl Driver {
                 }
             };
             self.settle();
+            self.state.store_crashes(self.control.crashes_with_this_one());
             if self.state.has_members() != (self.control.membership().roster().present_count() > 1) {
                 // At once, because the next process of this node looks for its cluster if it had one.
                 self.store_contacts();
@@ -371,6 +390,12 @@ impl Driver {
             Input::Closed(conn) => {
                 self.conns.remove(&conn);
                 self.control.handle_closed(now, conn);
+            }
+            Input::PortUnreachable(address) => {
+                self.control.command(now, |membership| membership.handle_port_unreachable(now, address));
+            }
+            Input::CallsStalled(node) => {
+                self.control.command(now, |membership| membership.handle_stalled_calls(now, node));
             }
             Input::CallsUnanswered(node) => self.control.command(now, |membership| membership.find_detour(now, node)),
             Input::Heartbeat(heartbeat) => self.control.handle_heartbeat(now, heartbeat),

@@ -164,6 +164,13 @@ impl Host {
         self.0.gossip.published.wait_for(is_true).await
     }
 
+    /// Under the majority rule, a member now stays in this node's ring until its lease has ended.
+    pub fn keep_ring_exclusive(&self) {
+        if let Some(majority) = &self.0.calls.majority {
+            majority.note_follower_of_ring();
+        }
+    }
+
     pub fn ring_changes(&self) -> broadcast::Receiver<RingChange> {
         listen(&self.0.gossip.published.rings)
     }

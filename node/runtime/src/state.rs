@@ -57,6 +57,9 @@ struct Stored {
     /// The voters of the majority rule, and this node's vote. `None`: no member obeys the rule.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     votes: Option<Remembered>,
+    /// How many processes have crashed in quick succession. A running process counts itself in advance.
+    #[serde(default)]
+    crashes: u32,
     /// The records of the cluster's jobs.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     jobs: Vec<jobs::Record>,
@@ -173,12 +176,19 @@ impl State {
 
     /// Tells the control plane what the last process knew.
     pub(crate) fn remind(&self, now: Instant, control: &mut Control) {
+        control.remember_crashes(self.stored.crashes);
         control.command(now, |membership| {
             membership.remember_contacts(self.contacts());
             membership.remember_fence(self.fence());
         });
         if let Some(votes) = self.stored.votes.clone() {
             control.command_majority(now, |majority| majority.remember(now, votes));
+        }
+    }
+
+    pub(crate) fn store_crashes(&mut self, crashes: u32) {
+        if std::mem::replace(&mut self.stored.crashes, crashes) != crashes {
+            self.submit(true);
         }
     }
 
@@ -207,6 +217,7 @@ impl State {
 
     /// Notes that the node ends gracefully.
     pub(crate) fn close(&mut self) {
+        self.store_crashes(0);
         self.writer.close();
     }
 

@@ -8,6 +8,8 @@ mod cgroup;
 pub mod client_tcp;
 #[cfg(feature = "clients")]
 pub mod client_tls;
+#[doc(hidden)]
+pub mod closed_ports;
 pub(crate) mod congestion;
 #[doc(hidden)]
 pub mod crypto;
@@ -16,6 +18,8 @@ pub(crate) mod families;
 #[doc(hidden)]
 pub mod file_limit;
 pub(crate) mod handshake_limiter;
+#[cfg(target_os = "linux")]
+mod icmp;
 pub mod identity;
 pub mod identity_source;
 mod identity_text;

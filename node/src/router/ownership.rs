@@ -37,7 +37,7 @@ pub(super) struct Moment {
 
 impl Ownership {
     pub(super) fn follow(node: &Swimring, service: &str, shards: Option<OnShards>) -> Arc<Self> {
-        let past = PastRings::new(node.ring_changes());
+        let past = PastRings::new(node.host.ring_changes());
         let ownership = Arc::new(Self { node: node.clone(), service: service.into(), shards, past });
         let followed = Arc::clone(&ownership);
         node.host.calls().spawn(async move {

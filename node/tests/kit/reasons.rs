@@ -373,3 +373,25 @@ fn nodes_with_new_names_turn_the_rule_off_on_request_and_lose_no_value() {
         assert_all_there(&refused).await;
     });
 }
+
+#[test]
+fn a_node_in_a_crash_loop_waits_before_it_takes_keys_unless_it_has_left_since() {
+    with_cluster("options --expect 3", async |Cluster { sim, nodes, .. }| {
+        for _ in 0..2 {
+            sim.kill(2).await;
+            sim.restart(2).await;
+            sim.settled().await;
+        }
+        sim.kill(2).await;
+        let node = sim.restart(2).await;
+        await_reason(&node, Reason::CrashLoop).await;
+        assert_status(&nodes[0], "crash_loop").await;
+        assert_eq!(nodes[0].view().ring_members().len(), 2);
+        sim.eventually("it takes keys by itself", async || node.is_ready()).await;
+        sim.leave(2).await;
+        let node = sim.restart(2).await;
+        sleep(2 * SECOND).await;
+        assert!(node.is_ready());
+        assert_all_there(&node).await;
+    });
+}

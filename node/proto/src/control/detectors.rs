@@ -5,6 +5,7 @@ use std::time::Duration;
 use swimring_membership::{Commitments, Fault, Founding, Impairment, Incarnation, Instant, Phase};
 
 use super::Control;
+use crate::eligibility::crash_loop::{CrashLoop, Situation};
 use crate::eligibility::{Eligibility, Reason};
 
 /// The part of this node's record that follows from its eligibility.
@@ -47,6 +48,7 @@ impl Control {
             Reason::LacksRule | Reason::LacksStore | Reason::ListFull => self.gate.refusal() == Some(reason),
             Reason::SilentStore => self.majority.is_on_probation(),
             Reason::Unreached => !self.reach.may_own(),
+            Reason::CrashLoop => self.crash_loop.withholds_keys(),
             Reason::Preparing => self.is_preparing(is_reported),
             Reason::Unconfirmed => is_reported || !self.membership.is_confirmed() || !self.ejection.may_serve(),
             Reason::Contested => self.rivals.exist(),
@@ -69,6 +71,7 @@ impl Control {
     pub(super) fn update_eligibility(&mut self, now: Instant) -> bool {
         self.rivals.follow(now, &self.majority, &self.membership);
         self.gate.follow(&self.majority, &self.membership);
+        self.follow_crash_loop(now);
         self.majority.set_abstains(self.gate.refusal().is_some());
         let reasons = Reason::ALL.iter().copied().filter(|reason| self.detects(now, *reason)).collect();
         self.eligibility.follow(reasons);
@@ -84,6 +87,32 @@ impl Control {
         // A new member says so when it takes keys, which saves a record.
         commitments.follows_epochs = self.majority.follows_epochs() && !self.majority.is_newcomer();
         self.announce(now, Announcement { phase, impairment: self.ejection.impairment(), commitments })
+    }
+
+    fn follow_crash_loop(&mut self, now: Instant) {
+        let record = self.membership.record();
+        // A node without a weight moves no keys.
+        if record.service_weight() > 0 {
+            let others = || self.membership.roster().iter().filter(|(id, _)| *id != self.me);
+            let situation = Situation {
+                is_joined: self.membership.is_joined(),
+                is_ready: record.phase() == Phase::Ready,
+                count_other_owners: || others().filter(|(_, member)| member.owns()).count(),
+            };
+            self.crash_loop.follow(now, &situation);
+        }
+    }
+
+    /// Takes what the last process has stored of [`crashes_with_this_one`](Self::crashes_with_this_one).
+    #[doc(hidden)]
+    pub fn remember_crashes(&mut self, crashes: u32) {
+        self.crash_loop = CrashLoop::after(crashes);
+    }
+
+    /// How many processes of this node will have crashed in quick succession, if this one crashes now.
+    #[doc(hidden)]
+    pub fn crashes_with_this_one(&self) -> u32 {
+        self.crash_loop.crashes_with_this_one()
     }
 
     /// A driver may have set the phase itself. That stands until the eligibility changes, or the driver asks for keys.

@@ -4,6 +4,7 @@ use swimring_membership::{Formats, Instant, Member, Membership, NodeId, Peer, Ph
 
 use super::Control;
 use crate::epochs::{Owner, fit_into_list};
+use crate::leases;
 use crate::majority::{Electorate, Majority, Message};
 
 fn can_vote(member: &Member) -> bool {
@@ -17,6 +18,10 @@ impl Electorate for Membership {
 
     fn is_candidate(&self, node: NodeId) -> bool {
         node != self.id() && self.roster().present(node).is_some_and(can_vote)
+    }
+
+    fn is_leaseholder(&self, node: NodeId) -> bool {
+        self.leaseholders().any(|holder| holder == node)
     }
 
     fn has_weight(&self, node: NodeId) -> bool {
@@ -86,7 +91,8 @@ impl Electorate for Membership {
     }
 
     fn digest(&self) -> u32 {
-        self.roster().digest() as u32
+        // A node that joins now never learns of the leaseholders, so it gets no lease before theirs have ended.
+        self.leaseholders().map(NodeId::to_u128).fold(self.roster().digest(), u128::wrapping_add) as u32
     }
 }
 
@@ -107,8 +113,14 @@ impl Control {
     /// See [`Majority::obey`].
     #[doc(hidden)]
     pub fn obey_majority(&mut self, now: Instant, expected: usize) {
-        self.membership.enforce_suspicion_floor();
+        self.membership.expect_leases(leases::MAJORITY);
         self.command_majority(now, |majority| majority.obey(expected));
+    }
+
+    /// The application keeps state of its own by the ring. So a member stays in it until its lease has ended.
+    #[doc(hidden)]
+    pub fn keep_ring_exclusive(&mut self) {
+        self.is_ring_exclusive = true;
     }
 
     /// The seeds may leave out members that are down. Under the rule, one silent seed then delays a founding: it may stand for a whole cluster.
@@ -134,7 +146,7 @@ impl Control {
     }
 
     pub(super) fn on_majority_message(&mut self, now: Instant, from: Peer, message: Message) {
-        // A suspect gets no new lease, so its last one is over before it is removed.
+        // A suspect gets no new lease, so its last one is over before its work moves.
         if self.membership.member(from.id).is_some_and(|member| member.state == State::Alive) {
             self.majority.handle_message(now, &self.membership, from.id, message);
         }

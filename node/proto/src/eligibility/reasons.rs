@@ -251,6 +251,18 @@ reasons! {
             advice: "wait. Its log says if it waits for the answer of another member",
         }),
     }
+    CrashLoop {
+        code: "crash_loop",
+        effect: Effect::WithholdsKeys,
+        forwards_calls: true,
+        text: "this node has crashed several times in a row, so it waits up to a minute before it takes keys",
+        diagnosis: Diagnosis::AtOnce(Wording {
+            kind: "crash_loop",
+            predicate: "takes no keys yet, because it has crashed several times in a row",
+            advice: "look for a panic in its log, and for a lack of memory in that of its machine. It takes keys by \
+                     itself within a minute",
+        }),
+    }
     Preparing {
         code: "preparing",
         effect: Effect::WithholdsKeys,

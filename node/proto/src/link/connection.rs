@@ -15,16 +15,26 @@ use crate::breaker::{Action, Breaker};
 pub(super) const SILENT_AFTER: Duration = Duration::from_secs(10);
 /// A process that was asked for its clock usually answers within this time.
 const ANSWERS_WITHIN: Duration = Duration::from_millis(250);
+/// An answer is late after this time and three round trips. The process may have crashed, and the outcome of each
+/// further write would be unknown.
+const LATE_AFTER: Duration = Duration::from_millis(20);
+/// While an answer is due and nothing arrives, the process is asked for its clock this often, plus three round trips. QUIC
+/// doubles the time between its own retransmissions, so it would notice only late that a partition is over.
+pub const REMINDED_AFTER: Duration = Duration::from_millis(60);
 
 #[derive(Debug)]
 pub(super) struct Connection<B> {
     pub(super) id: ConnId,
     /// Frames that expect no answer. Replies go back on the connection on which their request came.
     pub(super) backlog: Backlog<B>,
+    pub(super) round_trip: Duration,
     /// When something last arrived.
     heard: Instant,
     /// Since when an answer is expected; `None` if none is, or something has arrived since.
     answer_due_since: Option<Instant>,
+    /// How often the other end was reminded of that answer, and when last.
+    reminders: u32,
+    reminded_at: Instant,
     /// Whether calls wait until the other end has answered.
     holds_calls: bool,
     /// Whether a reply was queued since something last arrived.
@@ -42,8 +52,11 @@ impl<B: AsRef<[u8]>> Connection<B> {
         Self {
             id,
             backlog: Backlog::default(),
+            round_trip: Duration::ZERO,
             heard: now,
             answer_due_since: None,
+            reminders: 0,
+            reminded_at: now,
             holds_calls: false,
             replied: false,
             open_at: now,
@@ -57,6 +70,7 @@ impl<B: AsRef<[u8]>> Connection<B> {
         self.heard = now;
         self.holds_calls = false;
         self.answer_due_since = None;
+        self.reminders = 0;
         self.replied = false;
         let was_silent = self.is_silent();
         self.breaker.heard();
@@ -81,6 +95,16 @@ impl<B: AsRef<[u8]>> Connection<B> {
     /// Whether the other end was asked for its clock a while ago, and has not answered.
     pub(super) fn is_overdue(&self, now: Instant) -> bool {
         self.is_silent() || self.breaker.asked_at().is_some_and(|asked| now.since(asked) >= ANSWERS_WITHIN)
+    }
+
+    /// Whether something was sent a while ago, and nothing has arrived since.
+    pub(super) fn is_answer_late(&self, now: Instant) -> bool {
+        self.answer_due_since.is_some_and(|since| now > since + LATE_AFTER + 3 * self.round_trip)
+    }
+
+    /// A slow handler does not cause this, because a reminder needs no handler.
+    pub(super) fn ignores_reminders(&self) -> bool {
+        self.reminders > 1
     }
 
     /// Whether the other end was asked for its clock and has not answered yet.
@@ -142,7 +166,21 @@ impl<B: AsRef<[u8]>> Connection<B> {
 
     /// When to call [`check`](Self::check). `is_awaited` says whether attempts are queued or wait for their answer.
     pub(super) fn due(&self, is_awaited: bool) -> Option<Instant> {
-        self.breaker.due(self.silent_since(is_awaited))
+        self.breaker.due(self.silent_since(is_awaited)).into_iter().chain(self.reminder_due()).min()
+    }
+
+    fn reminder_due(&self) -> Option<Instant> {
+        let since = self.answer_due_since.filter(|since| self.reminded_at < *since + SILENT_AFTER)?;
+        Some(since.max(self.reminded_at) + REMINDED_AFTER + 3 * self.round_trip)
+    }
+
+    /// Whether to send a reminder now. A process whose own timer is late sends none: the answer may have arrived unread.
+    fn take_reminder(&mut self, now: Instant) -> bool {
+        let Some(due) = self.reminder_due().filter(|due| *due <= now) else { return false };
+        let is_punctual = now.since(due) < LATE_AFTER;
+        self.reminded_at = now;
+        self.reminders += u32::from(is_punctual);
+        is_punctual
     }
 
     /// Asks the other end for its clock, if that is due. `pending` says whether attempts wait for their answer, `queued`
@@ -150,14 +188,12 @@ impl<B: AsRef<[u8]>> Connection<B> {
     pub(super) fn check(&mut self, now: Instant, pending: bool, queued: bool) -> bool {
         // Queued calls need a working connection soon, so they do not wait for a reply to be read.
         let may_answer = pending || (self.replied && !queued);
-        match self.breaker.check(now, self.silent_since(pending || queued), may_answer) {
-            Action::Wait => false,
-            Action::Ask => {
-                self.ask_clock(now);
-                false
-            }
-            Action::GiveUp => true,
+        let action = self.breaker.check(now, self.silent_since(pending || queued), may_answer);
+        if self.take_reminder(now) || action == Action::Ask {
+            self.ask_clock(now);
+            self.expect_answer(now);
         }
+        action == Action::GiveUp
     }
 
     fn silent_since(&self, is_awaited: bool) -> Option<Instant> {

@@ -74,10 +74,7 @@ impl<T, B: AsRef<[u8]> + Clone> Link<T, B> {
         queued: Queued<T, B>,
         out: &mut Vec<u8>,
     ) -> Arc<Payload<B>> {
-        if let Some(conn) = self.conns.first_mut() {
-            conn.expect_answer(now);
-            self.earliest = self.earliest.into_iter().chain(conn.due(true)).min();
-        }
+        self.expect_answer(now);
         let Queued { seq, token, call } = queued;
         // Queued attempts have numbers too, and those must not fall below the floor.
         let lowest = self.queued.lowest().into_iter().chain(self.pending.keys().next().copied()).min();

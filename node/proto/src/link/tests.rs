@@ -11,6 +11,8 @@ use crate::breaker::ASKED_AFTER;
 
 const TO: Instance = Instance { node: NodeId::from_u128(1), life: 7 };
 const NOW: Instant = Instant::from_millis(100);
+/// That of [`link`].
+const ROUND_TRIP: Duration = Duration::from_millis(10);
 
 fn outbound(deadline: Instant) -> Outbound<Vec<u8>> {
     with_body(deadline, b"v".to_vec())
@@ -87,7 +89,7 @@ fn at_its_deadline_an_attempt_is_unqueued_or_cancelled() {
     assert_eq!(over.unsent.iter().map(|(token, _)| *token).collect::<Vec<_>>(), ["queued"]);
     assert!(matches!(take(&mut link)[..], [Frame::Cancel { .. }]), "only the cancellation is sent");
     assert_eq!(link.in_flight_count(), 0);
-    assert_eq!(link.earliest(), Some(NOW + ASKED_AFTER), "then the silent process is asked for its clock");
+    assert_eq!(link.earliest(), Some(NOW + REMINDED_AFTER + 3 * ROUND_TRIP), "then the silent process is asked for its clock");
 }
 
 #[test]
@@ -262,7 +264,7 @@ fn a_call_that_needs_the_clock_repeats_an_unanswered_request() {
     link.enqueue(outbound(NOW + Duration::from_secs(9)), "a").unwrap();
     assert!(link.has_work() && matches!(take(&mut link)[..], [Frame::Clock { .. }]));
     assert!(!link.has_work(), "calls wait for the answer");
-    assert_eq!(link.earliest(), Some(NOW + ASKED_AFTER), "the link soon checks for the answer");
+    assert_eq!(link.earliest(), Some(NOW + REMINDED_AFTER), "the link soon checks for the answer");
     answer_clock(&mut link, NOW, ConnId(1));
     assert!(matches!(take(&mut link)[..], [Frame::Call(_)]));
 }
@@ -444,20 +446,17 @@ fn a_process_that_does_not_answer_gets_no_calls_until_it_does() {
     take(&mut link);
     assert_eq!(wait(&mut link, soon).0.lost, ["first"], "no attempt is left");
     let at = NOW + Duration::from_millis(900);
-    link.enqueue(outbound(later), "second").unwrap();
-    assert_eq!(link.earliest(), Some(NOW + Duration::from_millis(500)), "the process has been silent since the first");
+    link.enqueue(Outbound { idempotent: true, ..outbound(later) }, "second").unwrap();
     wait(&mut link, at);
     let frames = take_at(&mut link, at);
-    assert!(matches!(frames[..], [Frame::Cancel { .. }, Frame::Clock { .. }, Frame::Call(_)]), "{frames:?}");
+    assert!(matches!(frames[..], [.., Frame::Clock { .. }, Frame::Call(_)]), "{frames:?}");
 
     let at = NOW + Duration::from_secs(3);
     wait(&mut link, at);
     assert!(link.is_broken());
-    for _ in 0..WAITING_FOR_SILENT_MAX {
+    for _ in 0..1_000 {
         link.enqueue(Outbound { idempotent: true, ..outbound(later) }, "held").unwrap();
     }
-    let Err((_, proof)) = link.enqueue(outbound(later), "too many") else { panic!("the limit is reached") };
-    assert_eq!(proof, NeverSent::testify(Unsent::Silent));
     assert!(take_at(&mut link, at).iter().all(|frame| matches!(frame, Frame::Clock { .. })));
     let over = wait(&mut link, NOW + Duration::from_secs(29)).1;
     assert_eq!(over, None, "the second may still be answered");
@@ -465,11 +464,41 @@ fn a_process_that_does_not_answer_gets_no_calls_until_it_does() {
     assert_eq!(silent, Some(ConnId(1)), "after this long it is given up");
     assert_eq!(over.lost, ["second"]);
     assert!(over.unsent.iter().all(|(_, proof)| *proof == NeverSent::testify(Unsent::Silent)));
-    assert_eq!(over.unsent.len(), WAITING_FOR_SILENT_MAX);
+    assert_eq!(over.unsent.len(), 1_000);
 
     link.enqueue(outbound(later + TRUSTED_SILENCE), "third").unwrap();
     answer_clock(&mut link, later, ConnId(1));
     assert!(matches!(take_at(&mut link, later)[..], [.., Frame::Call(_)]) && !link.is_broken());
+}
+
+#[test]
+fn a_write_waits_while_an_answer_is_late_but_not_for_a_slow_handler() {
+    for (after, is_held) in [(4 * ROUND_TRIP, false), (6 * ROUND_TRIP, true)] {
+        let mut link = link();
+        link.enqueue(outbound(NOW + SILENT_AFTER), "slow").unwrap();
+        take(&mut link);
+        link.enqueue(outbound(NOW + SILENT_AFTER), "next").unwrap();
+        if is_held {
+            assert!(matches!(take_at(&mut link, NOW + after)[..], [Frame::Clock { .. }]));
+            answer_clock(&mut link, NOW + after, ConnId(1));
+        }
+        assert!(matches!(take_at(&mut link, NOW + after)[..], [Frame::Call(_)]));
+    }
+}
+
+#[test]
+fn a_link_is_stalled_once_a_reminder_is_ignored() {
+    let mut link = link();
+    link.enqueue(outbound(NOW + SILENT_AFTER), "a").unwrap();
+    take(&mut link);
+    for (reminders, is_stalled) in [(1, false), (2, true)] {
+        let at = NOW + reminders * (REMINDED_AFTER + 3 * ROUND_TRIP);
+        wait(&mut link, at);
+        assert!(matches!(take_at(&mut link, at)[..], [Frame::Clock { .. }]));
+        assert_eq!(link.is_stalled(at), is_stalled);
+    }
+    link.hear(NOW + ASKED_AFTER, ConnId(1));
+    assert!(!link.is_stalled(NOW + ASKED_AFTER));
 }
 
 #[test]

@@ -33,6 +33,14 @@ impl<T, B: AsRef<[u8]> + Clone> Link<T, B> {
     pub fn ping(&mut self, now: Instant) {
         if let Some(conn) = self.conns.first_mut() {
             conn.ask_clock(now);
+        }
+        self.expect_answer(now);
+    }
+
+    /// Notes that something is sent to which the other process has to answer.
+    #[doc(hidden)]
+    pub fn expect_answer(&mut self, now: Instant) {
+        if let Some(conn) = self.conns.first_mut() {
             conn.expect_answer(now);
             self.earliest = self.earliest.into_iter().chain(conn.due(true)).min();
         }

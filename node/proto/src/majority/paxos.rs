@@ -260,8 +260,8 @@ impl Majority {
     /// The voters that there should be.
     fn wanted_voters(&mut self, now: Instant, view: &impl Electorate) -> Vec<Voter> {
         let members = self.state.voters.as_ref().map_or(&[][..], |voters| &voters.members);
-        let is_eligible =
-            |voter: &Voter| (voter.node == self.me || view.is_candidate(voter.node)) && view.has_weight(voter.node);
+        let may_serve = |node| node == self.me || view.is_candidate(node) || view.is_leaseholder(node);
+        let is_eligible = |voter: &Voter| may_serve(voter.node) && view.has_weight(voter.node);
         let stays = |voter: &&Voter| {
             let status = self.heard.get(&voter.node).map(|heard| &heard.status);
             is_eligible(voter) && status.is_none_or(|status| !status.is_leaving && status.token == voter.token)

@@ -20,6 +20,10 @@ impl Electorate for View {
         self.0.contains(&node)
     }
 
+    fn is_leaseholder(&self, _: NodeId) -> bool {
+        false
+    }
+
     fn has_weight(&self, _: NodeId) -> bool {
         true
     }

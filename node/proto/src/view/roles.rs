@@ -40,7 +40,7 @@ pub(super) struct Role {
 
 impl Roles {
     pub(super) fn of(view: &View) -> Self {
-        if runs_one_program(view) {
+        if runs_one_program(view) && !view.has_leaseholders() {
             return Self::default();
         }
         let services: BTreeSet<OfferId> =
@@ -49,10 +49,11 @@ impl Roles {
         let mut roles = BTreeMap::new();
         for service in services {
             let serves = |member: &Member| member.serves() && member.record.offers().lists(service);
-            let servers: Vec<RingMember> = view.members().filter(|member| serves(member)).map(server).collect();
+            let servers: Vec<RingMember> =
+                view.members_by_lease().filter(|member| serves(member)).map(server).collect();
             let mut listing = view.members().filter(|member| lists_its_services(member));
             let is_the_ring = !servers.is_empty() && listing.all(|member| serves(member) == member.owns());
-            if !is_the_ring {
+            if !is_the_ring || view.has_leaseholders() {
                 roles.insert(service, Role { servers, has_unlisted_owner, ranking: OnceLock::new() });
             }
         }

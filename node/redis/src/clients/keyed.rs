@@ -92,6 +92,20 @@ impl OwnerBatch<'_> {
     fn is_full(&self) -> bool {
         self.parts.len() >= COMMANDS_MAX || self.bytes >= BATCH_BYTES_MAX
     }
+
+    /// The replies if its call has failed. `None`: a read that is sent again, because only a write kept the call from being
+    /// repeated. A read before a write at the same key hash is not: it might then see that write.
+    fn replies_after(&self, error: &Reply) -> Vec<Option<Reply>> {
+        let was_lost = result(Outcome::Unknown(Unknown::Lost)).is_err_and(|lost| lost == *error);
+        let may_repeat = was_lost && self.parts.iter().any(|part| !part.is_read);
+        let mut replies = Vec::with_capacity(self.parts.len());
+        for parts in self.parts.chunk_by(|one, next| one.key_hash == next.key_hash) {
+            let repeated = parts.iter().rev().take_while(|part| may_repeat && part.is_read).count();
+            replies.extend(std::iter::repeat_n(Some(error.clone()), parts.len() - repeated));
+            replies.extend(std::iter::repeat_n(None, repeated));
+        }
+        replies
+    }
 }
 
 /// Commands while they run.
@@ -205,7 +219,7 @@ impl<'a> Progress<'a> {
         let may_share = !self.is_retry;
         let all_replies = join_all(elsewhere.iter().map(|batch| call_owner(redis, database, batch, may_share))).await;
         for (batch, replies) in elsewhere.into_iter().zip(all_replies) {
-            let replies = replies.unwrap_or_else(|error| smallvec::smallvec![Some(error); batch.parts.len()]);
+            let replies = replies.unwrap_or_else(|error| batch.replies_after(&error).into());
             self.take_answers(batch.parts, replies);
         }
     }
@@ -332,8 +346,9 @@ pub(super) async fn ask<'a>(
 
 /// Sends an encoded [`Batch`] to the owner of `tag`.
 pub(super) async fn call(calls: &Arc<Calls>, tag: Bytes, batch: Bytes, is_read: bool) -> Result<BatchReplies, Reply> {
-    let call = CallOptions::new(SERVICE, tag, batch, CALL_TIMEOUT).idempotent(is_read);
-    codec::decode_long(&result(calls.call(call).await.outcome)?).map_err(|_| other_release())
+    let call = || CallOptions::new(SERVICE, tag.clone(), batch.clone(), CALL_TIMEOUT).idempotent(is_read);
+    let response = calls.call_across_failover(is_read, call).await;
+    codec::decode_long(&result(response.outcome)?).map_err(|_| other_release())
 }
 
 pub(super) fn other_release() -> Reply {

@@ -23,7 +23,13 @@ impl ControlPlane {
         Self { inbox }
     }
 
-    /// Reports a node that leaves calls unanswered.
+    /// Reports a node that should be probed, because calls wait for it.
+    pub(super) fn report_stalled(&self, node: NodeId) {
+        // Dropped if the gossip thread is busy; the next check reports again.
+        _ = self.inbox.try_send(Input::CallsStalled(node));
+    }
+
+    /// Reports a node that has left calls unanswered for so long that another way to it is needed.
     pub(super) fn report_unanswered(&self, node: NodeId) {
         // Dropped if the gossip thread is busy; the next check reports again.
         _ = self.inbox.try_send(Input::CallsUnanswered(node));

@@ -100,12 +100,17 @@ fn check_links(calls: &Arc<Calls>) {
 fn check_link(calls: &Arc<Calls>, now: Instant, process: Instance, link: &PeerLink) -> Option<Instant> {
     let mut next_check = None;
     let mut lacks_contact = false;
+    let mut is_stalled = false;
     let (overdue, silent) = link.queue(|link| {
         let expired = link.expire(now);
         next_check = link.next_check(now);
         lacks_contact = link.lacks_contact(now);
+        is_stalled = link.is_stalled(now);
         expired
     });
+    if is_stalled {
+        calls.control.report_stalled(process.node);
+    }
     if lacks_contact {
         calls.control.report_unanswered(process.node);
     }

@@ -7,8 +7,7 @@ use bytes::Bytes;
 use dashmap::DashMap;
 use swimring_forwarder::{NeverSent, Unsent};
 use swimring_membership::{Instance, Instant};
-use swimring_proto::breaker::ASKED_AFTER;
-use swimring_proto::link::{Link, LinkLimits, Outbound};
+use swimring_proto::link::{Link, LinkLimits, Outbound, REMINDED_AFTER};
 use tokio::sync::oneshot;
 
 use super::peer_link::PeerLink;
@@ -124,7 +123,7 @@ impl Calls {
                 }
                 (queued, held.is_connected())
             });
-            self.deadlines.check_by(deadline.min(now + ASKED_AFTER), to, link);
+            self.deadlines.check_by(deadline.min(now + REMINDED_AFTER), to, link);
             queued
         });
         let seq = queued.map_err(|(_, proof)| proof)?;

@@ -57,7 +57,7 @@ async fn dial_all(calls: &Arc<Calls>, view: &View) {
 /// Waits until nothing else keeps the node from taking keys. Its store then has its files, and knows its mode.
 async fn prefill(calls: &Calls, keeper: &dyn Keeper) {
     let mut pause = Duration::ZERO;
-    while let Some(Reason::NoMajority | Reason::SeedsSilent | Reason::Unreached | Reason::Loading) =
+    while let Some(Reason::NoMajority | Reason::SeedsSilent | Reason::Unreached | Reason::Loading | Reason::CrashLoop) =
         calls.why_not_ready()
     {
         pause = BACKOFF.after(pause);

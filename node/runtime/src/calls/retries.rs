@@ -4,10 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use swimring_forwarder::wire::Refusal;
-use swimring_forwarder::{Outcome, Why};
+use swimring_forwarder::{Outcome, Unknown, Why};
 use swimring_membership::{Backoff, Instant};
 
 use super::{CallOptions, CallResponse, Calls};
+
+/// The pauses before a call is repeated whose owner is changing.
+const FAILOVER_BACKOFF: Backoff = Backoff::new(Duration::from_millis(4), Duration::from_millis(50));
 
 /// The pauses between the attempts of one operation.
 #[derive(Debug)]
@@ -43,6 +46,27 @@ impl Retries {
 }
 
 impl Calls {
+    /// Makes a call that does not fail before its deadline merely because its owner is changing. The forwarder alone gives
+    /// up when its budget of retries is spent, which a failover with many waiting calls does.
+    pub async fn call_across_failover(
+        self: &Arc<Self>,
+        is_read: bool,
+        options: impl Fn() -> CallOptions,
+    ) -> CallResponse {
+        let mut attempt = options();
+        let deadline = self.clock.now() + attempt.timeout;
+        let mut retries = Retries::new(FAILOVER_BACKOFF, deadline);
+        loop {
+            let response = self.call(attempt).await;
+            let is_lost_read = is_read && matches!(response.outcome, Outcome::Unknown(Unknown::Lost));
+            let is_retried = is_lost_read || has_missed_owner(&response);
+            if !is_retried || !Box::pin(retries.pause(self)).await {
+                return response;
+            }
+            attempt = CallOptions { timeout: deadline.since(self.clock.now()), ..options() };
+        }
+    }
+
     /// Makes attempts until `is_retried` refuses another one or no time is left, and returns the last response.
     pub async fn call_with_retries(
         self: &Arc<Self>,
@@ -58,6 +82,12 @@ impl Calls {
             }
         }
     }
+}
+
+/// Whether a call has not run, because its owner was out of reach or has changed.
+fn has_missed_owner(response: &CallResponse) -> bool {
+    let Outcome::NotExecuted(refused) = &response.outcome else { return false };
+    matches!(refused.why(), Why::Unsent(_) | Why::Refused(Refusal::NotOwner | Refusal::Unconfirmed))
 }
 
 /// Whether a call has not run, and may run a little later.

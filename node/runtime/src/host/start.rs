@@ -12,7 +12,6 @@ use swimring_membership::{Config, Name, NodeId, Preset, Profile, Rng, Settings, 
 use swimring_proto::control::Control;
 use swimring_proto::epochs::FoundValues;
 use swimring_proto::hello::Class;
-use swimring_proto::leases;
 use swimring_proto::peers::{Peers, PeersConfig};
 use swimring_proto::work::fence_at;
 use swimring_ring::{ARCS_LOG2_MAX, ARCS_LOG2_MIN, Hashing, KeyHasher, Placement};
@@ -148,9 +147,6 @@ impl HostSettings {
         self.warn_if_unreachable();
         let arrival = self.arrive().await?;
         let identity = self.load_identity()?;
-        if self.majority.is_some() {
-            self.membership.suspicion_floor = self.membership.suspicion_floor.max(leases::SUSPICION_MIN);
-        }
         let config = Config::new(self.membership.clone())?;
         if !(ARCS_LOG2_MIN..=ARCS_LOG2_MAX).contains(&self.placement.arcs_log2) {
             return Err(StartError::Arcs(self.placement.arcs_log2));
@@ -435,7 +431,15 @@ impl Prepared {
             expects_breakpoints: registry.is_some(),
         })?;
         let rng = Rng::new(system.seed());
-        let port = Port::open(Class::Calls, calls_socket, &system, tls.clone(), keys(Class::Calls), Some(relay))?;
+        let port = Port::open(
+            Class::Calls,
+            calls_socket,
+            &system,
+            tls.clone(),
+            keys(Class::Calls),
+            Some(relay),
+            gossip.closed_ports(),
+        )?;
         let peers = Peers::new(Class::Calls, peer, me.life, PeersConfig::calls(), rng.fork(1));
         let calls = Calls::start(CallsStart {
             me,

@@ -16,6 +16,7 @@ use swimring_proto::peers::{ConnId, Goodbye};
 
 pub(crate) use self::backlog::Backlog;
 pub(crate) use self::dial_error::DialError;
+use super::closed_ports::ClosedPorts;
 use super::families;
 use super::keep_alive::{is_translated, keep_alive};
 use super::quic_config::CALLS_PACKET_BYTES_MAX;
@@ -123,11 +124,17 @@ impl Port {
         tls: Tls,
         keys: TransportKeys,
         relay: Option<Arc<Relay>>,
+        closed_ports: Arc<ClosedPorts>,
     ) -> io::Result<Self> {
         let runtime = system.runtime();
         let address = socket.local_addr();
-        let (socket, failure) =
-            UdpFilter::new(socket.open_for(class, runtime.as_ref())?, class, keys.ids, relay.clone());
+        let (socket, failure) = UdpFilter::new(
+            socket.open_for(class, runtime.as_ref())?,
+            class,
+            keys.ids,
+            relay.clone(),
+            Arc::clone(&closed_ports),
+        );
         let mut config = EndpointConfig::new(Arc::new(ResetKey(keys.reset)));
         let ids = keys.ids;
         let of_ids = Arc::clone(system);
@@ -146,7 +153,8 @@ impl Port {
             Endpoint::new_with_abstract_socket(config, Some(server), Arc::new(socket), Arc::clone(&runtime))?;
         let endpoint = Arc::new(Lock::new(Some(endpoint)));
         let weak = Arc::downgrade(&endpoint);
-        let watch = SocketWatch { class, address, ids, relay, system: Arc::clone(system), endpoint: weak };
+        let watch =
+            SocketWatch { class, address, ids, relay, closed_ports, system: Arc::clone(system), endpoint: weak };
         tokio::spawn(watch.run(failure));
         let clock = Clock::new(Arc::clone(system));
         let keep_alive = KeepAlive { port: address.port(), runtime };
@@ -476,7 +484,8 @@ mod tests {
         let socket = system.bind("127.0.0.1:0".parse().unwrap()).unwrap();
         let address = socket.local_addr();
         let tls = Tls::new(&identity(), IdleTimeouts::default(), Clock::new(Arc::clone(&system))).unwrap();
-        let _port = Port::open(Class::Gossip, socket, &system, tls, keys, None).unwrap();
+        let _port =
+            Port::open(Class::Gossip, socket, &system, tls, keys, None, ClosedPorts::reporting_to(drop)).unwrap();
         let peer = UdpSocket::bind("127.0.0.1:0").unwrap();
         peer.set_read_timeout(Some(Duration::from_secs(5))).unwrap();
         let mut ids = IdGenerator { ids: keys.ids, system };

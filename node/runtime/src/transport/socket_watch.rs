@@ -18,6 +18,7 @@ use swimring_proto::peers::Goodbye;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use super::closed_ports::ClosedPorts;
 use super::endpoint::close_code;
 use super::relay::Relay;
 use super::system::System;
@@ -120,6 +121,7 @@ pub(crate) struct SocketWatch {
     pub(crate) address: SocketAddr,
     pub(crate) ids: Ids,
     pub(crate) relay: Option<Arc<Relay>>,
+    pub(crate) closed_ports: Arc<ClosedPorts>,
     pub(crate) system: Arc<dyn System>,
     /// Weak, so that the watch ends with the endpoint.
     pub(crate) endpoint: Weak<Lock<Option<Endpoint>>>,
@@ -164,7 +166,8 @@ impl SocketWatch {
         };
         match opened {
             Ok(socket) => {
-                let (socket, failure) = UdpFilter::new(socket, self.class, self.ids, self.relay.clone());
+                let (socket, failure) =
+                    UdpFilter::new(socket, self.class, self.ids, self.relay.clone(), Arc::clone(&self.closed_ports));
                 self.endpoint()?.rebind_abstract(Arc::new(socket)).ok()?;
                 Some(failure)
             }

@@ -2,7 +2,7 @@
 //!
 //! quinn ignores garbage without counting it, and answers some of it. Nodes speak QUIC version 1 and always set the
 //! fixed bit, so the first five bytes reveal most garbage. This module also keeps socket errors from quinn: they go
-//! to [`SocketHealth`].
+//! to [`ClosedPorts`] or to [`SocketHealth`].
 
 use std::io::{self, IoSliceMut};
 use std::net::SocketAddr;
@@ -20,6 +20,7 @@ use swimring_proto::detours::packet::is_relayed;
 use swimring_proto::hello::Class;
 use swimring_ring::{Hashing, KeyHasher};
 
+use super::closed_ports::{ClosedPorts, PortUnreachable};
 use super::relay::Relay;
 use super::socket_watch::{Failure, SocketHealth};
 use super::system::System;
@@ -28,11 +29,11 @@ use crate::telemetry::metrics::{DATAGRAMS, DATAGRAMS_REFUSED, class_name};
 /// The only QUIC version that nodes speak.
 pub(crate) const QUIC_VERSION: u32 = 1;
 /// The bit that marks a long header.
-const LONG_HEADER: u8 = 0x80;
+pub(super) const LONG_HEADER: u8 = 0x80;
 /// The bit that is set in every packet of QUIC version 1.
 const FIXED_BIT: u8 = 0x40;
 /// Length of this node's connection ids, in bytes.
-const CONNECTION_ID_BYTES: usize = 8;
+pub(super) const CONNECTION_ID_BYTES: usize = 8;
 /// How many of these bytes are random. An id must never be used twice: the stateless reset for one connection would
 /// also end the other one.
 const RANDOM_BYTES: usize = 6;
@@ -50,6 +51,7 @@ pub(crate) struct UdpFilter {
     health: SocketHealth,
     /// Only the socket for calls has one.
     relay: Option<Arc<Relay>>,
+    closed_ports: Arc<ClosedPorts>,
 }
 
 /// Marks connection ids, and recognises them by a key, also after a restart.
@@ -146,6 +148,7 @@ impl UdpFilter {
         class: Class,
         ids: Ids,
         relay: Option<Arc<Relay>>,
+        closed_ports: Arc<ClosedPorts>,
     ) -> (Self, Failure) {
         let class = class_name(class);
         let (health, failure) = SocketHealth::new();
@@ -160,6 +163,7 @@ impl UdpFilter {
             warned: AtomicBool::new(false),
             health,
             relay,
+            closed_ports,
         };
         (filter, failure)
     }
@@ -199,6 +203,7 @@ impl AsyncUdpSocket for UdpFilter {
     }
 
     fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
+        self.closed_ports.note_sent(transmit.destination, transmit.contents);
         let relayed = self.relay.as_ref().and_then(|relay| relay.send(self.socket.as_ref(), transmit));
         match relayed.unwrap_or_else(|| self.socket.try_send(transmit)) {
             Err(problem) if problem.kind() == io::ErrorKind::WouldBlock && !self.health.has_failed() => Err(problem),
@@ -223,7 +228,10 @@ impl AsyncUdpSocket for UdpFilter {
         let count = match self.socket.poll_recv(context, buffers, metas) {
             Poll::Ready(Ok(count)) => count,
             Poll::Ready(Err(problem)) => {
-                self.health.on_error(&problem);
+                match PortUnreachable::within(&problem) {
+                    Some(error) => self.closed_ports.handle(error),
+                    None => self.health.on_error(&problem),
+                }
                 // After an error, the socket does not wake the endpoint.
                 context.waker().wake_by_ref();
                 return Poll::Pending;

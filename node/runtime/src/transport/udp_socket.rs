@@ -1,20 +1,27 @@
 //! Connects the operating system's UDP sockets to quinn.
 //!
 //! quinn's own adapter for tokio repeats a failed receive until it succeeds (`runtime/tokio.rs` in 0.11.12). A
-//! permanent error then keeps a CPU busy and is never reported. This adapter reports errors. It also asks for a
+//! permanent error then keeps a CPU busy and is never reported. This adapter reports errors, including those of ICMP. It also asks for a
 //! larger receive buffer for calls.
 
 use std::future::Future;
 use std::io::{self, IoSliceMut};
 use std::net::SocketAddr;
-use std::pin::{Pin, pin};
+use std::os::fd::AsFd;
+use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use quinn::udp::{BATCH_SIZE, RecvMeta, Transmit, UdpSocketState};
 use quinn::{AsyncUdpSocket, UdpPoller};
+use rustix::io::Errno;
 use swimring_proto::hello::Class;
 use tokio::io::Interest;
+
+#[cfg(target_os = "linux")]
+use super::icmp::{ErrorQueue, is_caused_by_icmp};
 
 /// The size of the receive buffer to ask for, in bytes. All connections of a port share the buffer, and one call may
 /// have a body of 16 MiB. Linux counts about twice the bytes of a packet, and grants at most `net.core.rmem_max`.
@@ -26,11 +33,18 @@ const RECEIVE_BUFFER_BYTES: usize = 8 << 20;
 /// does so forever.
 const FALSE_ALARMS_MAX: u32 = 32;
 
+/// How soon a full socket is tried again if the system cannot watch it.
+const SEND_AGAIN_AFTER: Duration = Duration::from_millis(1);
+
 /// A UDP socket driven by tokio.
 #[derive(Debug)]
 pub(crate) struct UdpSocket {
-    io: tokio::net::UdpSocket,
+    io: Arc<tokio::net::UdpSocket>,
     state: UdpSocketState,
+    /// Whether the send buffer was full.
+    is_full: AtomicBool,
+    #[cfg(target_os = "linux")]
+    errors: ErrorQueue,
 }
 
 impl UdpSocket {
@@ -44,11 +58,36 @@ impl UdpSocket {
             let wanted = RECEIVE_BUFFER_BYTES;
             tracing::info!(%address, granted, wanted, "opened a UDP socket; net.core.rmem_max limits its receive buffer");
         }
-        Ok(Self { io: tokio::net::UdpSocket::from_std(socket)?, state })
+        let io = Arc::new(tokio::net::UdpSocket::from_std(socket)?);
+        Ok(Self {
+            #[cfg(target_os = "linux")]
+            errors: ErrorQueue::open(&io),
+            io,
+            state,
+            is_full: AtomicBool::new(false),
+        })
     }
 
+    /// Waits on a duplicate of the socket, because after one ICMP error tokio takes a socket for writable for ever.
     async fn writable(self: Arc<Self>) -> io::Result<()> {
-        self.io.writable().await
+        let duplicate = self.io.as_fd().try_clone_to_owned();
+        match duplicate.and_then(|duplicate| tokio::net::UdpSocket::from_std(duplicate.into())) {
+            Ok(duplicate) => duplicate.writable().await?,
+            // The process has too many open files.
+            Err(_) => tokio::time::sleep(SEND_AGAIN_AFTER).await,
+        }
+        self.is_full.store(false, Ordering::Relaxed);
+        Ok(())
+    }
+
+    fn send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
+        match self.state.try_send((&self.io).into(), transmit) {
+            // The interface has dropped the packet, as a router would.
+            Err(problem) if Errno::from_io_error(&problem) == Some(Errno::NOBUFS) => Ok(()),
+            // An ICMP error about any peer fails the next send. If this one fails again, quinn logs why.
+            Err(problem) if problem.kind() != io::ErrorKind::WouldBlock => self.state.send((&self.io).into(), transmit),
+            sent => sent,
+        }
     }
 }
 
@@ -84,7 +123,7 @@ impl AsyncUdpSocket for UdpSocket {
     }
 
     fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
-        self.io.try_io(Interest::WRITABLE, || self.state.send((&self.io).into(), transmit))
+        self.send(transmit).inspect_err(|_| self.is_full.store(true, Ordering::Relaxed))
     }
 
     fn poll_recv(
@@ -93,6 +132,10 @@ impl AsyncUdpSocket for UdpSocket {
         buffers: &mut [IoSliceMut<'_>],
         metas: &mut [RecvMeta],
     ) -> Poll<io::Result<usize>> {
+        #[cfg(target_os = "linux")]
+        if let Poll::Ready(error) = self.errors.poll(context)? {
+            return Poll::Ready(Err(error.into()));
+        }
         for _ in 0..FALSE_ALARMS_MAX {
             ready!(self.io.poll_recv_ready(context))?;
             let mut received = 0;
@@ -102,6 +145,11 @@ impl AsyncUdpSocket for UdpSocket {
                 if is_drained(received, buffers.len()) { Err(io::ErrorKind::WouldBlock.into()) } else { Ok(()) }
             });
             match result {
+                #[cfg(target_os = "linux")]
+                Err(problem) if is_caused_by_icmp(&problem) => {
+                    context.waker().wake_by_ref();
+                    return Poll::Pending;
+                }
                 Err(problem) if problem.kind() != io::ErrorKind::WouldBlock => return Poll::Ready(Err(problem)),
                 _ if received > 0 => return Poll::Ready(Ok(received)),
                 _ => {}
@@ -139,10 +187,8 @@ struct Writable {
 impl UdpPoller for Writable {
     fn poll_writable(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let Self { socket, waiting } = &mut *self;
-        if waiting.is_none()
-            && let Poll::Ready(writable) = pin!(socket.io.writable()).poll(context)
-        {
-            return Poll::Ready(writable);
+        if waiting.is_none() && !socket.is_full.load(Ordering::Relaxed) {
+            return Poll::Ready(Ok(()));
         }
         let future = waiting.get_or_insert_with(|| Box::pin(Arc::clone(socket).writable()));
         let writable = ready!(future.as_mut().poll(context));
@@ -168,7 +214,7 @@ mod tests {
             let mut size = before;
             request_largest(before, |bytes| {
                 if bytes > limit {
-                    return Err(rustix::io::Errno::NOBUFS.into());
+                    return Err(Errno::NOBUFS.into());
                 }
                 size = bytes;
                 Ok(())
@@ -192,6 +238,41 @@ mod tests {
         assert_eq!(received.await.unwrap_err().kind(), io::ErrorKind::BrokenPipe);
     }
 
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn a_closed_port_is_reported_and_costs_other_peers_no_packet() {
+        use super::super::closed_ports::PortUnreachable;
+
+        for (own, other) in [("127.0.0.1", "127.0.0.1"), ("::", "::ffff:127.0.0.1"), ("::1", "::1")] {
+            let bind = |host: &str| std::net::UdpSocket::bind((host, 0));
+            if own.contains(':') && bind("::1").is_err() {
+                continue;
+            }
+            let socket = UdpSocket::new(bind(own).unwrap(), Class::Gossip).unwrap();
+            let healthy = bind(other).unwrap();
+            healthy.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
+            // A connected socket refuses everybody else, and no other test can take its port.
+            let closed = bind(other).unwrap();
+            closed.connect(healthy.local_addr().unwrap()).unwrap();
+            let contents = &[0x41; 30];
+            for peer in [&closed, &healthy] {
+                let destination = peer.local_addr().unwrap();
+                socket
+                    .try_send(&Transmit { destination, ecn: None, contents, segment_size: None, src_ip: None })
+                    .unwrap();
+            }
+            assert_eq!(healthy.recv(&mut [0; 100]).unwrap(), contents.len());
+            let mut buffer = [0; 100];
+            let mut metas = [RecvMeta::default()];
+            let received = std::future::poll_fn(|context| {
+                socket.poll_recv(context, &mut [IoSliceMut::new(&mut buffer)], &mut metas)
+            });
+            let problem = tokio::time::timeout(Duration::from_secs(10), received).await.unwrap().unwrap_err();
+            let expected = PortUnreachable::new(closed.local_addr().unwrap(), contents);
+            assert_eq!(PortUnreachable::within(&problem), Some(&expected), "{own}");
+        }
+    }
+
     #[tokio::test]
     async fn all_packets_arrive_even_if_the_socket_was_emptied_in_between() {
         let socket = UdpSocket::new(std::net::UdpSocket::bind("127.0.0.1:0").unwrap(), Class::Calls).unwrap();
@@ -207,7 +288,7 @@ mod tests {
             while missing > 0 {
                 let mut buffers = bytes.each_mut().map(|bytes| IoSliceMut::new(bytes));
                 let received = std::future::poll_fn(|context| socket.poll_recv(context, &mut buffers, &mut metas));
-                let received = tokio::time::timeout(std::time::Duration::from_secs(10), received).await;
+                let received = tokio::time::timeout(Duration::from_secs(10), received).await;
                 missing -= received.expect("no packet is forgotten").unwrap();
                 if cfg!(target_os = "linux") && missing == 0 && count % BATCH_SIZE > 0 {
                     let again = socket.io.try_io(Interest::READABLE, || -> io::Result<()> { panic!("it is empty") });

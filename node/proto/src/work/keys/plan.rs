@@ -52,15 +52,17 @@ impl<'a> Listing<'a> {
 
 impl Plan {
     pub(super) fn of(view: &View, service: OfferId) -> Self {
-        let listings = Vec::from_iter(view.members().filter_map(|member| Listing::of(member, service)));
+        let listings = Vec::from_iter(view.members_by_lease().filter_map(|member| Listing::of(member, service)));
         let me = view.me().node;
-        let with_tasks = view.members().filter(|member| may_have_tasks(member, service));
+        let with_tasks = view.members_by_lease().filter(|member| may_have_tasks(member, service));
         Self {
             digest: digest(&listings),
             peers: with_tasks.map(|member| member.record.id()).filter(|id| *id != me).collect(),
             lists_me: listings.iter().any(|listing| listing.id == me),
             has_other_owner: listings.iter().any(|listing| listing.id != me && listing.weight > 0),
-            has_joiner: view.members().any(|member| offers(member, service) && !may_have_tasks(member, service)),
+            has_joiner: view
+                .members_by_lease()
+                .any(|member| offers(member, service) && !may_have_tasks(member, service)),
         }
     }
 

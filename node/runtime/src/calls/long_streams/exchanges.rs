@@ -12,6 +12,7 @@ use quinn::{RecvStream, SendStream};
 use swimring_forwarder::wire::{ExchangeHeader, Refusal, Scope};
 use swimring_forwarder::{Resolution, Unsent, Why};
 use swimring_membership::{Formats, Instance, NodeId};
+use swimring_proto::link::REMINDED_AFTER;
 
 use super::messages::{Encoded, Message, MessageReader, MessageWriter, NoMessage, ends};
 use super::{raise_limits, take_permits};
@@ -96,7 +97,13 @@ impl Calls {
         let (reader, writer) = ends(send, recv, Some(Arc::new(permits)));
 
         let unanswered = Unanswered::count(session);
-        let asks_first = unanswered.0.link.lock().must_ask_first(self.clock.now(), may_run_twice);
+        let now = self.clock.now();
+        let asks_first = {
+            let mut link = unanswered.0.link.lock();
+            link.expect_answer(now);
+            link.must_ask_first(now, may_run_twice)
+        };
+        self.deadlines.check_by(now + REMINDED_AFTER, to, &unanswered.0.link);
         let header = ExchangeHeader::new(service, key, asks_first).encode();
         let mut opened = Opened { unanswered, header, reader, writer };
         if asks_first {

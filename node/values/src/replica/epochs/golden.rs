@@ -19,10 +19,15 @@ const POSITION: Position = Position { stamp: 23, count: 24 };
 #[test]
 fn a_segment_and_its_receipt_keep_their_bytes() {
     let epoch = EpochId { era: 2, epoch: 3 };
-    let segment = Segment { epoch, to: 4, time: 5, clock_ms: 6, number: 7, ends_frame: true, bytes: Slice(&[8, 9]) };
-    let bytes = [64, 2, 3, 4, 5, 6, 7, 1, 2, 8, 9];
-    assert_eq!(segment.encode(), bytes);
-    assert_eq!(Segment::decode(&bytes), Some(segment));
+    let segment = |lease_ms| {
+        let lease = std::time::Duration::from_millis(lease_ms);
+        Segment { epoch, to: 4, time: 5, clock_ms: 6, number: 7, ends_frame: true, bytes: Slice(&[8, 9]), lease }
+    };
+    let of_0_1_4 = [64, 2, 3, 4, 5, 6, 7, 1, 2, 8, 9];
+    assert_eq!(Segment::decode(&of_0_1_4), Some(segment(1_000)));
+    let bytes = [&of_0_1_4[..], &[100]].concat();
+    assert_eq!(segment(100).encode(), bytes);
+    assert_eq!(Segment::decode(&bytes), Some(segment(100)));
 
     assert_golden(
         Receipt { time: 2, next: 3, confirms: true, is_full: false, step: 0, saved_before: 0 },

@@ -7,6 +7,7 @@ use std::time::Duration;
 use swimring_membership::codec::Slice;
 use swimring_membership::{Backoff, Instance, Instant, NodeId};
 use swimring_proto::epochs::Owner;
+use swimring_proto::leases;
 
 use super::Epochs;
 use super::frame::Target;
@@ -34,6 +35,24 @@ const WATCH_EVERY: Duration = Duration::from_millis(250);
 /// Tells the ids of these requests from those that a store has made without epochs.
 const OWN_REQUEST: u64 = 1 << 63;
 
+/// The time in which a holder's receipt lets the owner read.
+#[derive(Copy, Clone, Debug)]
+pub(super) struct ReadLease {
+    /// When the segment was sent.
+    begins: Instant,
+    length: Duration,
+}
+
+impl ReadLease {
+    pub(super) fn ends(self) -> Instant {
+        self.begins + self.length
+    }
+
+    pub(super) fn is_half_over_at(self, time: Instant) -> bool {
+        time >= self.begins + self.length / 2
+    }
+}
+
 #[derive(Debug)]
 pub(super) struct Link {
     pub(super) process: Instance,
@@ -41,8 +60,10 @@ pub(super) struct Link {
     pub(super) inbound: Inbound,
     pub(super) lineage: Exchange,
     pub(super) manifests: OpenManifests,
-    /// When the last segment was sent for which there is a receipt.
-    pub(super) answered_for: Option<Instant>,
+    /// The one that ends last. `None` until the first receipt.
+    pub(super) lease: Option<ReadLease>,
+    /// How long the last receipt took.
+    round_trip: Duration,
     pub(super) is_full: bool,
     /// Whether the view has the process in service.
     is_present: bool,
@@ -61,8 +82,8 @@ pub(super) struct Links {
     /// The links that may have something to send, and when those that have failed may try again.
     ready: BTreeSet<usize>,
     paused: BTreeMap<usize, Instant>,
-    /// The link of each request in flight, and when it was sent.
-    in_flight: BTreeMap<u64, (usize, Instant)>,
+    /// The link of each request in flight, and the lease that its receipt grants.
+    in_flight: BTreeMap<u64, (usize, ReadLease)>,
     last_request: u64,
     /// When to look for a silent owner next.
     watch_at: Option<Instant>,
@@ -107,7 +128,8 @@ impl Links {
                 inbound: Inbound::default(),
                 lineage: Exchange::default(),
                 manifests: OpenManifests::default(),
-                answered_for: None,
+                lease: None,
+                round_trip: Duration::ZERO,
                 is_full: false,
                 is_present: true,
                 in_flight: 0,
@@ -232,7 +254,7 @@ impl<W> Epochs<W> {
         while let Some(&place) = links.ready.first() {
             let link = &mut links.all[place];
             // One call is enough to find out whether it answers.
-            let is_answering = link.answered_for.is_some() && link.pause.is_zero();
+            let is_answering = link.lease.is_some() && link.pause.is_zero();
             let may_send =
                 link.is_present && !links.paused.contains_key(&place) && (is_answering || link.in_flight == 0);
             if may_send && let Some((number, piece)) = link.outbound.poll_segment() {
@@ -244,13 +266,14 @@ impl<W> Epochs<W> {
                     number,
                     ends_frame: piece.ends_frame,
                     bytes: Slice(&piece.bytes),
+                    lease: leases::read(link.round_trip),
                 };
                 link.in_flight += 1;
                 link.unanswered_since.get_or_insert(now);
                 links.watch_at.get_or_insert(now + DOUBTED_AFTER);
                 links.last_request += 1;
                 let id = links.last_request | OWN_REQUEST;
-                links.in_flight.insert(id, (place, now));
+                links.in_flight.insert(id, (place, ReadLease { begins: now, length: segment.lease }));
                 return Some(Outgoing { id, to: link.process, body: segment.encode() });
             }
             links.ready.remove(&place);
@@ -260,7 +283,7 @@ impl<W> Epochs<W> {
 
     /// An answer to a request of an earlier epoch counts for nothing.
     pub(crate) fn handle_answer(&mut self, now: Instant, stored: &mut Stored<W>, id: u64, answer: RequestOutcome<'_>) {
-        let Some((place, sent_at)) = self.links.in_flight.remove(&id) else { return };
+        let Some((place, lease)) = self.links.in_flight.remove(&id) else { return };
         self.links.ready.insert(place);
         let link = &mut self.links.all[place];
         link.in_flight -= 1;
@@ -278,7 +301,8 @@ impl<W> Epochs<W> {
             return;
         };
         link.outbound.handle_receipt(&receipt);
-        link.answered_for = link.answered_for.max(Some(sent_at));
+        link.lease = link.lease.filter(|held| held.ends() > lease.ends()).or(Some(lease));
+        link.round_trip = now.since(lease.begins);
         link.is_full = receipt.is_full;
         link.pause = Duration::ZERO;
         stored.clock.hear(now, receipt.time);

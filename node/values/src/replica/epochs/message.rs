@@ -1,10 +1,12 @@
 //! What stores say to each other under epochs: [`Message`]s, in one ordered stream for each pair of processes and each epoch.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use swimring_membership::codec::Slice;
+use swimring_membership::codec::{self, Slice};
 use swimring_proto::epochs::{Epoch, EpochId};
+use swimring_proto::leases;
 
 use crate::replica::stored::arcs::{ArcId, Arcs};
 use crate::replica::stored::durability::Step;
@@ -36,15 +38,21 @@ pub(super) struct Segment<'a> {
     pub(super) ends_frame: bool,
     #[serde(borrow)]
     pub(super) bytes: Slice<'a>,
+    /// For how long the sender reads under the receipt. Appended since 0.1.5, in milliseconds.
+    #[serde(skip)]
+    pub(super) lease: Duration,
 }
 
 impl<'a> Segment<'a> {
     pub(super) fn encode(&self) -> Vec<u8> {
-        encode_long(&(SEGMENT, self), 0, self.bytes.0.len())
+        let lease_ms = self.lease.as_micros().div_ceil(1_000) as u16;
+        encode_long(&(SEGMENT, self, lease_ms), 0, self.bytes.0.len())
     }
 
     pub(super) fn decode(request: &'a [u8]) -> Option<Self> {
-        decode(request.strip_prefix(&[SEGMENT])?).ok()
+        let (segment, appended) = codec::decode_long_prefix(request.strip_prefix(&[SEGMENT])?).ok()?;
+        let lease = decode::<u16>(appended).map_or(leases::READ_MAX, |lease_ms| Duration::from_millis(lease_ms.into()));
+        (lease <= leases::READ_MAX).then_some(Self { lease, ..segment })
     }
 }
 

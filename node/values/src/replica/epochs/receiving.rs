@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use swimring_membership::codec::{self, Malformed};
 use swimring_membership::{Instance, Instant};
-use swimring_proto::leases::BOUND_FOR;
+use swimring_proto::leases;
 
 use super::Epochs;
 use super::adopting::Adoption;
@@ -58,7 +58,7 @@ impl<W> Epochs<W> {
         let clock = self.clocks.hear(now, from, Duration::from_millis(segment.clock_ms), behind);
         stored.clock.hear(now, segment.time);
         let lease = self.leases.entry(from.life).or_default();
-        *lease = (now + BOUND_FOR).max(*lease);
+        *lease = (now + leases::bond(segment.lease)).max(*lease);
         let place = self.links.place_of(from);
         self.links.resume(place);
         self.links[place].lineage.was_heard = true;

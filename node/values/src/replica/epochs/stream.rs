@@ -206,6 +206,7 @@ mod tests {
                     number,
                     ends_frame,
                     bytes: Slice(&bytes),
+                    lease: std::time::Duration::ZERO,
                 });
                 while let Some(frame) = inbound.poll_frame() {
                     received.extend(frame);

@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use swimring_membership::{Instance, Instant};
-use swimring_proto::leases::READ as LEASE;
 use swimring_ring::KeyHash;
 
 use super::Epochs;
@@ -199,11 +198,11 @@ impl<W> Epochs<W> {
         let mut obstacle = (!stored.durability.may_confirm(need.step)).then_some(Obstacle::Disk);
         for place in places(need.holders) {
             let link = &self.links[place];
-            let lease_age = link.answered_for.map_or(LEASE, |sent| need.arrived.since(sent));
-            if lease_age >= LEASE || !link.outbound.has_confirmed(need.step) {
+            let lease = link.lease.filter(|lease| need.arrived < lease.ends());
+            if lease.is_none() || !link.outbound.has_confirmed(need.step) {
                 obstacle = Some(Obstacle::Holder(place));
             }
-            if lease_age >= LEASE / 2 {
+            if lease.is_none_or(|lease| lease.is_half_over_at(need.arrived)) {
                 self.links.ask_for_receipt(place);
             }
         }

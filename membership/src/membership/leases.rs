@@ -1,0 +1,99 @@
+//! Members may serve under leases, which are not renewed for a suspect. Their work must not move before those have ended.
+//!
+//! Either the removal waits for that, or the removed member remains a *leaseholder* for so long. Then only those wait
+//! who need exclusion.
+
+use alloc::collections::BTreeSet;
+use core::time::Duration;
+
+use super::{Membership, Timer};
+use crate::{Formats, Instant, Member, Members, NodeId, State};
+
+#[derive(Debug, Default)]
+pub(super) struct Leases {
+    /// Zero: members have none.
+    length: Duration,
+    /// Whether everything that needs exclusion looks at the leaseholders.
+    are_holders_respected: bool,
+    /// See [`Membership::enforce_suspicion_floor`].
+    enforces_floor: bool,
+    holders: BTreeSet<NodeId>,
+}
+
+impl Membership {
+    /// Gives each suspect the whole [`suspicion_floor`](crate::Settings::suspicion_floor), even if another member reports it down.
+    /// Leases that are no longer than that have then ended before a member is removed.
+    pub fn enforce_suspicion_floor(&mut self) {
+        self.leases.enforces_floor = true;
+    }
+
+    /// A member may serve for this long after it was first suspected.
+    #[doc(hidden)]
+    pub fn expect_leases(&mut self, length: Duration) {
+        self.leases.length = length;
+    }
+
+    /// Sets whether a member may be removed before its lease has ended.
+    #[doc(hidden)]
+    pub fn allow_leaseholders(&mut self, is_allowed: bool) {
+        self.leases.are_holders_respected = is_allowed;
+    }
+
+    /// The members that are down, and may still serve. Sorted.
+    #[doc(hidden)]
+    pub fn leaseholders(&self) -> impl Iterator<Item = NodeId> {
+        self.leases.holders.iter().copied()
+    }
+
+    /// The members, with each leaseholder still a suspect. `None` if there is no leaseholder.
+    #[doc(hidden)]
+    pub fn members_by_lease(&self) -> Option<Members> {
+        self.leases.holders.first()?;
+        let mut members = self.roster.members().clone();
+        for member in self.leaseholders().filter_map(|id| self.roster.get(id)) {
+            members.insert(member.record.id(), Member { state: State::Suspect, ..member.clone() });
+        }
+        Some(members)
+    }
+
+    /// Whether no present member relies on the times of 0.1.4.
+    pub(super) fn all_expect_quick_removals(&self) -> bool {
+        self.holds_for_all_present(|member| member.record.formats().contains(Formats::QUICK_REMOVAL))
+    }
+
+    fn holds_for_all_present(&self, condition: impl Fn(&Member) -> bool) -> bool {
+        self.roster.iter().all(|(_, member)| !member.state.is_present() || condition(member))
+    }
+
+    /// For how long a member stays a suspect, whatever the evidence.
+    pub(super) fn removal_delay(&self) -> Duration {
+        let floor = if self.leases.enforces_floor { self.config.suspicion_floor } else { Duration::ZERO };
+        // A member that does not list its services serves them by the ring alone.
+        let may_leave_holder = self.leases.are_holders_respected
+            && self.all_expect_quick_removals()
+            && self.holds_for_all_present(|member| member.record.offers().services.is_some());
+        if may_leave_holder { floor } else { floor.max(self.leases.length) }
+    }
+
+    /// Follows the removal of a member that was suspected at this time.
+    pub(super) fn await_lease(&mut self, now: Instant, id: NodeId, suspected: Instant) {
+        let ends = suspected + self.leases.length;
+        if now < ends {
+            self.leases.holders.insert(id);
+            self.timers.set(Timer::Lease(id), ends);
+        }
+    }
+
+    /// The lease has ended, or the member is no longer down.
+    pub(super) fn forget_lease(&mut self, id: NodeId) {
+        if self.leases.holders.remove(&id) {
+            self.timers.cancel(Timer::Lease(id));
+            self.roster.raise_version();
+        }
+    }
+
+    /// A leaseholder stays listed.
+    pub(super) fn reap_after(&self) -> Duration {
+        self.config.reap_after.max(self.leases.length)
+    }
+}
