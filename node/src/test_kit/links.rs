@@ -82,6 +82,7 @@ impl LinkRules {
             all.loss = if is_cut { Some(CERTAIN) } else { quality.loss.or(all.loss) };
             all.latency = quality.latency.clone().or(all.latency);
             all.duplicates = quality.duplicates.or(all.duplicates);
+            all.rejects |= quality.rejects;
             all.mtu = quality.mtu.or(all.mtu);
         }
         all

@@ -32,6 +32,7 @@ pub mod driven;
 mod epoch;
 mod failure;
 mod host;
+mod icmp;
 #[doc(hidden)]
 pub mod incident;
 mod links;

@@ -15,9 +15,11 @@ use quinn::udp::{RecvMeta, Transmit};
 use quinn::{AsyncUdpSocket, UdpPoller};
 use swimring_membership::Rng;
 use swimring_runtime::lock::Lock;
+use swimring_runtime::transport::closed_ports::PortUnreachable;
 
 use super::bandwidth::LimitedLink;
 use super::host::Clock;
+use super::icmp::Icmp;
 use super::incident::script::Port;
 use super::links::{LinkRules, Path};
 use super::router::{Ends, Router};
@@ -50,6 +52,7 @@ fn path_of(ends: &Ends) -> Path {
 struct State {
     sockets: BTreeMap<SocketAddr, Arc<Inbox>>,
     links: LinkRules,
+    icmp: Icmp,
     routers: BTreeMap<IpAddr, Router>,
     limited_links: BTreeMap<IpAddr, LimitedLink>,
     /// By sender, with headers and lost packets.
@@ -69,12 +72,24 @@ struct InFlight {
     datagram: Datagram,
     /// Whether it is in the queue of its receiver's link already.
     is_queued: bool,
+    /// Whether it returns to its sender, within a "port unreachable".
+    is_refused: bool,
 }
 
 impl State {
     fn schedule(&mut self, arrival: Duration, packet: InFlight) {
         self.sent += 1;
         self.in_flight.insert((arrival, self.sent), packet);
+    }
+
+    /// Answers a datagram with "port unreachable". That arrives at `arrival`, unless it is limited or lost.
+    fn refuse(&mut self, arrival: Duration, sender: &Arc<Inbox>, datagram: Datagram) {
+        let back = self.links.quality(path_of(&Ends { from: datagram.to, to: datagram.from }));
+        // A firewall that rejects lets errors about its own packets in.
+        let is_lost = !back.rejects && self.random.chance(back.loss.unwrap_or(0));
+        if self.icmp.may_send(arrival, datagram.to.ip(), datagram.from.ip()) && !is_lost {
+            self.schedule(arrival, InFlight { to: Arc::clone(sender), datagram, is_queued: true, is_refused: true });
+        }
     }
 
     /// The next packet that has reached its socket by `now`.
@@ -110,6 +125,7 @@ struct Inbox(Lock<Arrived>);
 #[derive(Default)]
 struct Arrived {
     datagrams: VecDeque<Datagram>,
+    errors: VecDeque<PortUnreachable>,
     reader: Option<Waker>,
 }
 
@@ -122,6 +138,7 @@ impl Network {
         Self(Arc::new(Lock::new(State {
             sockets: BTreeMap::new(),
             links: LinkRules::new(),
+            icmp: Icmp::default(),
             routers: BTreeMap::new(),
             limited_links: BTreeMap::new(),
             sent_bytes: BTreeMap::new(),
@@ -188,14 +205,23 @@ impl Network {
         self.0.lock().sockets.retain(|socket, _| socket.ip() != address);
     }
 
+    /// Lets the machine of a node refuse packets once its process has ended, until the next one listens.
+    pub(super) fn keep_host(&self, number: usize) {
+        self.0.lock().icmp.hosts_without_process.insert(address_of(number));
+    }
+
     /// Hands over everything that has arrived by `now`. Returns whether anything was or is in flight.
     pub(super) fn deliver(&self, now: Duration) -> bool {
         let mut readers = BTreeSet::new();
         let mut woken: Vec<Waker> = Vec::new();
         let mut state = self.0.lock();
-        while let Some(InFlight { to, datagram, .. }) = state.poll_arrived(now) {
+        while let Some(InFlight { to, datagram, is_refused, .. }) = state.poll_arrived(now) {
             let mut arrived = to.0.lock();
-            arrived.datagrams.push_back(datagram);
+            if is_refused {
+                arrived.errors.push_back(PortUnreachable::new(datagram.to, &datagram.bytes));
+            } else {
+                arrived.datagrams.push_back(datagram);
+            }
             if readers.insert(Arc::as_ptr(&to) as usize) {
                 woken.extend(arrived.reader.take());
             }
@@ -230,6 +256,7 @@ impl Network {
         if state.sockets.contains_key(&address) {
             return Err(io::ErrorKind::AddrInUse.into());
         }
+        state.icmp.hosts_without_process.remove(&host);
         let inbox = Arc::<Inbox>::default();
         state.sockets.insert(address, Arc::clone(&inbox));
         Ok(SimulatedSocket { address, inbox, clock, network: self.clone() })
@@ -264,6 +291,10 @@ impl Network {
             None => Some(now + delay),
         };
         let Some(arrival) = arrival else { return };
+        let is_port_closed = state.icmp.hosts_without_process.contains(&to.ip()) && !state.sockets.contains_key(&to);
+        if quality.rejects || is_port_closed && !is_lost && !is_too_long {
+            return state.refuse(arrival + delay, &socket.inbox, Datagram { from, to, bytes: bytes.to_vec() });
+        }
         if is_lost || !is_bound || is_too_long {
             return;
         }
@@ -274,7 +305,10 @@ impl Network {
         let is_doubled = quality.duplicates.is_some_and(|share| state.random.chance(share));
         for copy in 0..=u32::from(is_doubled) {
             let datagram = Datagram { from: ends.from, to: ends.to, bytes: bytes.to_vec() };
-            state.schedule(arrival + delay * copy, InFlight { to: Arc::clone(&target), datagram, is_queued: false });
+            state.schedule(
+                arrival + delay * copy,
+                InFlight { to: Arc::clone(&target), datagram, is_queued: false, is_refused: false },
+            );
         }
     }
 }
@@ -337,6 +371,9 @@ impl AsyncUdpSocket for SimulatedSocket {
         metas: &mut [RecvMeta],
     ) -> Poll<io::Result<usize>> {
         let mut arrived = self.inbox.0.lock();
+        if let Some(error) = arrived.errors.pop_front() {
+            return Poll::Ready(Err(error.into()));
+        }
         let mut count = 0;
         for (buffer, meta) in buffers.iter_mut().zip(metas) {
             let Some(Datagram { from, bytes, .. }) = arrived.datagrams.pop_front() else { break };

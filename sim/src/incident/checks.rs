@@ -8,6 +8,7 @@ use super::settings::Settings;
 
 mod availability;
 mod circumstances;
+mod detection;
 mod limits;
 mod linearizable;
 mod loss_rules;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use swimring_membership::Rng;
 
 use super::script::words::time;
-use super::script::{Script, Who};
+use super::script::{Action, Link, ProcessAction, Quality, Script, Who};
 
 mod disks;
 mod moves;
@@ -43,7 +43,25 @@ pub(crate) fn draw(profile: &str, seed: u64) -> Script {
         other => panic!("there is no profile {other}"),
     }
     let text = draft.lines.join("\n");
-    Script::parse(&text).unwrap_or_else(|error| panic!("a profile has drawn a wrong plan: {error}\n{text}"))
+    let mut script =
+        Script::parse(&text).unwrap_or_else(|error| panic!("a profile has drawn a wrong plan: {error}\n{text}"));
+    // The other profiles rely on cuts in both directions.
+    let has_rejects = profile.starts_with("overlap") || profile.starts_with("moves");
+    for step in &mut script.steps {
+        add_icmp(&mut draft, &mut step.action, has_rejects);
+    }
+    script
+}
+
+/// Turns some silent faults into those that machines answer with "port unreachable".
+fn add_icmp(draft: &mut Draft, action: &mut Action, has_rejects: bool) {
+    match action {
+        Action::Process(crash @ ProcessAction::Crash, _) if draft.percent(50) => *crash = ProcessAction::Kill,
+        Action::Link(link) if has_rejects && link.quality == Quality::cut() && draft.percent(30) => {
+            *link = Link::rejected(link.to.clone(), link.from.clone());
+        }
+        _ => {}
+    }
 }
 
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]

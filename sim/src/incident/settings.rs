@@ -6,6 +6,9 @@ use swimring::{Eviction, Preset};
 
 use super::script::{Kind, Machine, Options, Script};
 
+/// Suspicions last longer in a larger cluster.
+const SMALL_CLUSTER_MAX: usize = 31;
+
 #[derive(Copy, Clone, Debug)]
 pub(crate) struct Settings {
     pub(super) has_majority_rule: bool,
@@ -22,6 +25,8 @@ pub(crate) struct Settings {
     pub(super) deadline: Duration,
     /// How long after a change of the faults calls may fail.
     pub(super) detection: Duration,
+    /// Whether a single crash has to be over much sooner: in a small cluster in a LAN, whose links and disks are not limited.
+    pub(super) has_quick_failover: bool,
     /// How long a node that hears nobody may wait before it goes on alone.
     pub(super) isolation: Duration,
     /// How long all replicas of the stored data take through one link or disk.
@@ -54,6 +59,7 @@ impl Settings {
             eviction: if self.eviction == Eviction::None { other.eviction } else { self.eviction },
             has_small_stores: self.has_small_stores || other.has_small_stores,
             detection: self.detection.max(other.detection),
+            has_quick_failover: self.has_quick_failover && other.has_quick_failover,
             isolation: self.isolation.max(other.isolation),
             ..self
         }
@@ -74,6 +80,9 @@ impl Settings {
             has_hidden_writes: !script.work.is_empty() || script.data.kinds.contains(&Kind::Order),
             deadline: script.data.deadline,
             detection,
+            has_quick_failover: options.preset != Preset::Wan
+                && script.nodes.len() <= SMALL_CLUSTER_MAX
+                && !script.has_sizes(),
             isolation,
             rebalancing: transfer_time(script) * (1 + u32::from(options.copies)),
             is_planned: script.has_sizes() && script.steps.iter().all(|step| step.action.is_planned()),
@@ -82,7 +91,7 @@ impl Settings {
 
     pub(crate) fn of_version_1(preset: Preset, copies: u8) -> Self {
         let (detection, isolation) = waits_of(preset);
-        Self { copies, detection, isolation, ..Self::of(&Script::default()) }
+        Self { copies, detection, isolation, has_quick_failover: false, ..Self::of(&Script::default()) }
     }
 
     /// How long a cluster without faults may take to settle.

@@ -125,7 +125,7 @@ fn a_plan_may_have_synonyms_and_the_times_of_flags() {
     let printed = |steps: &str| Script::parse(&format!("plan 2\nnodes 3\n{steps}")).unwrap().to_string();
     assert_eq!(
         printed("job kill every=1m 30s ; at 30 partition n1 from n2 for 1m30s ; then 2 min kill n3 for 5min"),
-        printed("job kill every=90s ; at 30s cut n1 from n2 for 90s ; then 120s crash n3 for 300s")
+        printed("job kill every=90s ; at 30s cut n1 from n2 for 90s ; then 120s kill n3 for 300s")
     );
 }
 

@@ -79,6 +79,7 @@ fn times_shares_and_directions_keep_their_meaning() {
         latency: Some(Duration::from_micros(250)..Duration::from_millis(2)),
         duplicates: Some(30_000),
         mtu: Some(1_300),
+        rejects: false,
         port: Some(Port::Gossip),
     };
     let link = Link { quality, from: node(1), to: Who::Zone("east".into()), is_one_way: true };

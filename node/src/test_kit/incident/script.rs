@@ -184,6 +184,8 @@ pub struct Quality {
     pub duplicates: Option<u32>,
     /// Longer packets are lost.
     pub mtu: Option<usize>,
+    /// Whether the receiver's machine answers lost packets with "port unreachable".
+    pub rejects: bool,
     /// Only packets to this port are affected.
     pub port: Option<Port>,
 }
@@ -239,7 +241,10 @@ pub enum Action {
 
 keywords! {
     ProcessAction {
+        /// The machine vanishes with its process.
         Crash = "crash",
+        /// Only the process ends, and its machine answers "port unreachable".
+        Kill = "kill",
         /// A crash in the middle of a write to the disk.
         PowerCut = "power-cut",
         Leave = "leave",
@@ -341,6 +346,10 @@ impl Link {
         Self { quality: Quality::cut(), from, to, is_one_way: false }
     }
 
+    pub fn rejected(from: Who, to: Who) -> Self {
+        Self { quality: Quality { rejects: true, ..Quality::cut() }, from, to, is_one_way: true }
+    }
+
     pub fn firewall(who: Who, port: Port) -> Self {
         Self { quality: Quality { port: Some(port), ..Quality::cut() }, from: Who::All, to: who, is_one_way: true }
     }
@@ -385,8 +394,9 @@ impl Action {
     }
 
     pub fn may_last(&self) -> bool {
-        use ProcessAction::{Cordon, Crash, Leave, PowerCut};
-        self.is_healed() || matches!(self, Self::Process(Crash | PowerCut | Leave | Cordon, _) | Self::Clock { .. })
+        use ProcessAction::{Cordon, Crash, Kill, Leave, PowerCut};
+        self.is_healed()
+            || matches!(self, Self::Process(Crash | Kill | PowerCut | Leave | Cordon, _) | Self::Clock { .. })
     }
 
     /// Whether callers may notice it.

@@ -1,15 +1,14 @@
 //! Operations succeed unless a rule allows their failure, and a cluster without faults recovers.
 
-use std::time::Duration;
-
 use super::circumstances::{Circumstances, Phase, is_serving};
+use super::detection::{self, Change};
 use super::slow_disks;
 use crate::incident::findings::{Findings, Property, Rule};
 use crate::incident::history::{Links, NodeState, Nodes, Operation, Outcome, Process, Snapshot, Volume, overlap};
 
 /// Returns the failures that a rule allows.
 pub(super) fn check(run: &Circumstances<'_>, findings: &mut Findings) -> Vec<(usize, Rule)> {
-    let changes = fault_changes(run);
+    let changes = detection::changes(run);
     let mut allowed = Vec::new();
     for (number, operation) in run.history.operations.iter().enumerate() {
         if operation.is_done() {
@@ -56,22 +55,15 @@ fn is_impaired(now: &Snapshot, node: usize) -> bool {
     now.nodes[node].process == Process::Stuck || 2 * blocked.count() > others.count()
 }
 
-/// When faults have begun or ended. In a cluster without faults, joins and leaves are none.
-fn fault_changes(run: &Circumstances<'_>) -> Vec<Duration> {
-    let crashed = |phase: &Phase| phase.nodes_with(|process| process == Process::Crashed);
-    let pairs = run.phases.iter().zip(&run.phases[1..]);
-    let changes =
-        pairs.filter(|(before, after)| before.has_faults() || after.has_faults() || crashed(before) != crashed(after));
-    changes.map(|(_, after)| after.period.start).collect()
-}
-
-fn rule_for(run: &Circumstances<'_>, changes: &[Duration], operation: &Operation) -> Option<Rule> {
+fn rule_for(run: &Circumstances<'_>, changes: &[Change], operation: &Operation) -> Option<Rule> {
     // A plain call may be for any member.
     let holders = |caller: &NodeState| match operation.key {
         Some(key) => run.holders(caller, key).to_vec(),
         None => caller.present.iter().copied().collect(),
     };
-    let follows_change = |within| changes.iter().any(|at| overlap(&(*at..*at + within), &operation.time));
+    let follows_change = |within| {
+        changes.iter().map(|change| change.period.start).any(|at| overlap(&(at..at + within), &operation.time))
+    };
     let at_some_time = |holds: fn(&Snapshot, usize, &[usize]) -> bool| {
         let holds = |snapshot: &Snapshot| holds(snapshot, operation.node, &holders(&snapshot.nodes[operation.node]));
         run.around(&operation.time).iter().any(holds)
@@ -82,7 +74,7 @@ fn rule_for(run: &Circumstances<'_>, changes: &[Duration], operation: &Operation
         Outcome::Full => run.settings.has_small_stores.then_some(Rule::StoreFull),
         Outcome::MayBeMissing if operation.is_in_gap => Some(Rule::Gap),
         _ if at_some_time(lacks_readiness) => Some(Rule::NotReady),
-        _ if follows_change(run.settings.detection) => Some(Rule::Detection),
+        _ if changes.iter().any(|change| change.affects(run, operation)) => Some(Rule::Detection),
         _ if at_some_time(limits_ejection) => Some(Rule::EjectionLimit),
         _ if run.settings.has_majority_rule && at_some_time(has_single_owner) => Some(Rule::AwaitsMembers),
         _ if at_some_time(has_poor_link) => Some(Rule::PoorLink),

@@ -327,7 +327,9 @@ fn step<'a>(mut words: impl Iterator<Item = &'a str>) -> Parsed<Step> {
         lasts = duration(time)?;
         words = rest.to_vec();
     }
-    let action = action::parse(canonical(kind), &words)?;
+    // The machines of this version send no ICMP.
+    let kind = if canonical(kind) == "kill" { "crash" } else { canonical(kind) };
+    let action = action::parse(kind, &words)?;
     let endless = action.is_momentary();
     if endless != lasts.is_zero() {
         return Err(if endless {

@@ -16,7 +16,7 @@ const WRITE_AWAITED: Duration = Duration::from_millis(300);
 
 fn applies(action: ProcessAction, process: Process) -> bool {
     match action {
-        ProcessAction::Crash | ProcessAction::PowerCut => process.exists(),
+        ProcessAction::Crash | ProcessAction::Kill | ProcessAction::PowerCut => process.exists(),
         ProcessAction::Start => !process.exists(),
         _ => process == Process::Running,
     }
@@ -32,6 +32,7 @@ impl Player<'_> {
         let nodes = self.those_for(action, nodes);
         match action {
             ProcessAction::Crash => self.crash(&nodes).await,
+            ProcessAction::Kill => self.kill(&nodes).await,
             ProcessAction::PowerCut => self.cut_power(&nodes).await,
             ProcessAction::Leave => self.leave(&nodes).await,
             ProcessAction::Start => return self.start(&nodes).await,
@@ -63,6 +64,13 @@ impl Player<'_> {
     async fn crash(&self, nodes: &Nodes) {
         join_all(self.those_for(ProcessAction::Crash, nodes).into_iter().map(|node| self.sim.kill(node))).await;
         self.record_unsaved(nodes);
+    }
+
+    async fn kill(&self, nodes: &Nodes) {
+        for node in nodes {
+            self.sim.shared().network.keep_host(*node);
+        }
+        self.crash(nodes).await;
     }
 
     async fn leave(&self, nodes: &Nodes) {

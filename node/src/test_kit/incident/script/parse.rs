@@ -35,9 +35,10 @@ const STATEMENTS: [&str; 14] = [
     "expect",
 ];
 /// Each action, and how it is written.
-const USAGES: [(&str, &str); 10] = [
+const USAGES: [(&str, &str); 11] = [
     ("cut", "cut WHO [from WHO]"),
     ("oneway", "oneway WHO -> WHO"),
+    ("reject", "reject WHO -> WHO"),
     ("firewall", "firewall WHO port=calls|gossip"),
     (
         "link",
@@ -155,7 +156,10 @@ impl Script {
         let usage = "write `crash WHO for T`, or `then T start WHO`";
         let ([after] | [after, "memory=kept"]) = words else { return Err(usage.into()) };
         let is_crash = |step: &&mut Step| {
-            matches!(step.action, Action::Process(ProcessAction::Crash | ProcessAction::PowerCut, _))
+            matches!(
+                step.action,
+                Action::Process(ProcessAction::Crash | ProcessAction::Kill | ProcessAction::PowerCut, _)
+            )
         };
         let crash = self.steps.last_mut().filter(is_crash).ok_or(usage)?;
         crash.lasts = Some(duration(after.strip_prefix("after=").ok_or(usage)?)?);
@@ -293,6 +297,7 @@ fn action(words: &[&str]) -> Parsed<Action> {
         (["cut", side], _) => Action::Link(Link::cut(who(side)?, Who::Others)),
         (["cut", one, "from", other], _) => Action::Link(Link::cut(who(one)?, who(other)?)),
         (["oneway", from, "->", to], _) => Action::Link(Link { is_one_way: true, ..Link::cut(who(from)?, who(to)?) }),
+        (["reject", from, "->", to], _) => Action::Link(Link::rejected(who(from)?, who(to)?)),
         (["firewall", at, _], Some(("port", port))) => Action::Link(Link::firewall(who(at)?, port.parse()?)),
         (["link", rest @ ..], _) => Action::Link(link(rest)?),
         (["disk", of, _], Some(("slow", time))) => Action::SlowDisk { who: who(of)?, sync_time: sync_time(time)? },

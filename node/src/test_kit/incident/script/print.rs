@@ -124,6 +124,7 @@ impl Display for Link {
         }
         let is_cut = *quality == Quality::cut();
         match (from, to) {
+            _ if quality.rejects => write!(f, "reject {from} -> {to}"),
             _ if is_cut && *is_one_way => write!(f, "oneway {from} -> {to}"),
             (_, Who::Others) if is_cut => write!(f, "cut {from}"),
             _ if is_cut => write!(f, "cut {from} from {to}"),

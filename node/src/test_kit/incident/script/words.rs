@@ -24,13 +24,9 @@ pub fn unknown(word: &str, known: &[&str]) -> String {
     format!("{word:?} is unknown here: write one of {}", known.join(", "))
 }
 
-/// The word that plans print for an action: `cut` for `partition`, and `crash` for `kill`.
+/// The word that plans print for an action: `cut` for `partition`.
 pub fn canonical(action: &str) -> &str {
-    match action {
-        "partition" => "cut",
-        "kill" => "crash",
-        other => other,
-    }
+    if action == "partition" { "cut" } else { action }
 }
 
 /// Splits text into words at white space, except within parentheses and within a time such as `1m 30s`.

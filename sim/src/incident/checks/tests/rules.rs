@@ -4,8 +4,16 @@ use super::*;
 use crate::incident::script::Kind;
 
 #[test]
-fn detection_takes_fifteen_seconds_at_most() {
-    let crashed = || Story::of(DEFAULT).at(10).crash(&[N1]).at(13).settle();
+fn a_single_crash_excuses_only_its_own_keys_and_only_for_five_seconds() {
+    let crashed = |node| Story::of(DEFAULT).at(10).crash(&[node]).at(13).settle();
+    crashed(N1).at(14).fail(N2, Outcome::Unknown).assert_allowed_by(Rule::Detection);
+    crashed(N1).at(16).fail(N2, Outcome::Unknown).assert_violates(Property::Serves);
+    crashed(N3).at(14).fail(N2, Outcome::Unknown).assert_violates(Property::Serves);
+}
+
+#[test]
+fn other_faults_are_detected_within_fifteen_seconds() {
+    let crashed = || Story::of(DEFAULT).at(10).cut(&[N3]).crash(&[N3]).at(13).settle();
     crashed().at(24).fail(N2, Outcome::Unknown).assert_allowed_by(Rule::Detection);
     crashed().at(26).fail(N2, Outcome::Unknown).assert_violates(Property::Serves);
 }

@@ -137,6 +137,12 @@ impl World {
         let Some(link) = link else { return };
         let (over, silent) = link.expire(now);
         let lacks_contact = link.lacks_contact(now);
+        if link.is_stalled(now)
+            && let Some(control) = &mut self.hosts[index].control
+        {
+            control.command(now, |membership| membership.handle_stalled_calls(now, to.node));
+            self.pump(index);
+        }
         if lacks_contact && let Some(control) = &mut self.hosts[index].control {
             control.command(now, |membership| membership.find_detour(now, to.node));
             self.pump(index);
