@@ -34,6 +34,9 @@ const STEPS: u32 = 8;
 /// Helpers are asked after this many steps, with the third direct ping. The other five steps are left for their answers.
 const HELPERS_AT_STEP: u32 = 3;
 
+/// A node loses packets if so many of its last 32 answered rounds needed a second ping.
+const REPEATS_OF_LOSSY_NODE: u32 = 3;
+
 /// One probe in flight.
 #[derive(Clone, Debug)]
 struct Probe {
@@ -78,6 +81,8 @@ pub(super) struct Prober {
     pub(super) settled_at: Instant,
     /// Whether each of the last eight rounds was answered. The lowest bit is the newest.
     round_history: u8,
+    /// Whether each of the last answered rounds needed more than one ping. The lowest bit is the newest.
+    repeat_history: u32,
     /// The last member that answered a round.
     last_answered_by: Option<NodeId>,
     pub(super) answers: Answers,
@@ -102,6 +107,7 @@ impl Prober {
             extra_probes: EXTRA_PROBES_MAX,
             settled_at: Instant::ORIGIN,
             round_history: u8::MAX,
+            repeat_history: 0,
             last_answered_by: None,
             answers: Answers::default(),
             isolated_since: None,
@@ -192,6 +198,12 @@ impl Prober {
 }
 
 impl Membership {
+    /// Whether this node's links lose more than a few percent of their packets.
+    #[doc(hidden)]
+    pub fn loses_packets(&self) -> bool {
+        self.prober.repeat_history.count_ones() >= REPEATS_OF_LOSSY_NODE
+    }
+
     pub(super) fn on_probe_round(&mut self, now: Instant) {
         self.confirm_if_alone();
         // The timer keeps its pace even when rounds are skipped, because a late timer reveals a stall.
@@ -553,6 +565,9 @@ impl Membership {
         if let Some(probe) = self.prober.probes.get(&seq).filter(|probe| probe.target == from).cloned() {
             if probe.step == 1 {
                 self.prober.measure(from.id, now.since(probe.started));
+            }
+            if probe.purpose == Purpose::Round && self.prober.round_trips.contains_key(&from.id) {
+                self.prober.repeat_history = self.prober.repeat_history << 1 | u32::from(probe.step > 1);
             }
             self.on_confirmation(probe.started, belief);
             self.on_probe_answered(now, seq, &probe);

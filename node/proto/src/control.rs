@@ -269,7 +269,11 @@ impl Control {
 
     /// Does everything that is due.
     pub fn handle_timeout(&mut self, now: Instant) {
+        let leaseholders = self.membership.leaseholders().count();
         self.membership.handle_timeout(now);
+        if self.membership.leaseholders().count() < leaseholders {
+            self.majority.on_view_changed(now);
+        }
         self.peers.handle_timeout(now);
         self.majority.handle_timeout(now, &self.membership);
         self.continue_if_last_member(now);

@@ -165,8 +165,10 @@ impl Peers {
 
     /// Dials `target` even if there is a connection, to find out whether that works.
     pub fn dial_anew(&mut self, now: Instant, target: Target) -> Route {
-        // The last failure may have been that of an earlier process at this address.
-        self.waits.cancel(Wait::Retry(target));
+        if !self.failures.contains_key(&target) {
+            // That wait is for calls to another process of the node. It says nothing about the way there.
+            self.waits.cancel(Wait::Retry(target));
+        }
         self.dial_unless_waiting(now, target, Need::NewConnection)
     }
 

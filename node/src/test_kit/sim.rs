@@ -568,6 +568,9 @@ pub(super) fn unsettled(node: &Swimring, part: &[Swimring]) -> Option<String> {
     if alive != part.iter().map(Swimring::id).collect() || view.members().any(|member| member.state == State::Suspect) {
         return Some(format!("sees {} members alive, and {} can reach each other", alive.len(), part.len()));
     }
+    if view.has_leaseholders() {
+        return Some("waits for the lease of a member that is down".into());
+    }
     let is_joining = |other: &Swimring| {
         view.member(other.id()).is_some_and(|member| member.record.phase() == Phase::Joining) && !is_refused(other)
     };

@@ -3,7 +3,7 @@
 use swimring_membership::{Formats, Instant, Member, Membership, NodeId, Peer, Phase, Profile, State};
 
 use super::Control;
-use crate::epochs::{Owner, fit_into_list};
+use crate::epochs::{Owner, StoreStatus, fit_into_list};
 use crate::leases;
 use crate::majority::{Electorate, Majority, Message};
 
@@ -108,6 +108,15 @@ impl Control {
         let result = run(&mut self.majority);
         self.process_events(now);
         result
+    }
+
+    /// See [`Majority::set_store_status`]. A node that loses packets accuses no other store of silence.
+    #[doc(hidden)]
+    pub fn set_store_status(&mut self, now: Instant, mut store: StoreStatus) {
+        if self.membership.loses_packets() {
+            store.silent = None;
+        }
+        self.command_majority(now, |majority| majority.set_store_status(now, store));
     }
 
     /// See [`Majority::obey`].

@@ -89,7 +89,11 @@ fn at_its_deadline_an_attempt_is_unqueued_or_cancelled() {
     assert_eq!(over.unsent.iter().map(|(token, _)| *token).collect::<Vec<_>>(), ["queued"]);
     assert!(matches!(take(&mut link)[..], [Frame::Cancel { .. }]), "only the cancellation is sent");
     assert_eq!(link.in_flight_count(), 0);
-    assert_eq!(link.earliest(), Some(NOW + REMINDED_AFTER + 3 * ROUND_TRIP), "then the silent process is asked for its clock");
+    assert_eq!(
+        link.earliest(),
+        Some(NOW + REMINDED_AFTER + 3 * ROUND_TRIP),
+        "then the silent process is asked for its clock"
+    );
 }
 
 #[test]

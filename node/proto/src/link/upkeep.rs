@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use swimring_membership::Instant;
 
-use super::{Link, SILENT_AFTER};
+use super::{Link, SILENT_AFTER, TRUSTED_SILENCE};
 use crate::peers::{ConnId, SILENCE_MAX};
 
 /// How often the driver calls [`Link::upkeep`].
@@ -59,6 +59,13 @@ impl<T, B: AsRef<[u8]> + Clone> Link<T, B> {
             is_busy || !conn.backlog.is_empty() || !conn.is_quiet(now, SILENT_AFTER)
         };
         self.conns.iter().filter(is_used).map(|conn| conn.id).chain(self.leaving.iter().copied())
+    }
+
+    /// Whether the other process was heard a moment ago, and has not said goodbye. While a call is open, one end keeps
+    /// asking for the other's clock.
+    #[doc(hidden)]
+    pub fn is_lively(&self, now: Instant) -> bool {
+        self.conns.iter().any(|conn| !conn.is_quiet(now, TRUSTED_SILENCE))
     }
 
     /// Whether the link can be dropped: the other process will not come back, and nothing is in flight.

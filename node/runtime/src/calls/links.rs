@@ -105,6 +105,11 @@ impl Drop for Unacknowledged {
 }
 
 impl Calls {
+    /// See [`Link::is_lively`].
+    pub(crate) fn is_lively(&self, process: Instance) -> bool {
+        self.links.find(process).is_some_and(|link| link.lock().is_lively(self.clock.now()))
+    }
+
     /// Queues an attempt, and starts a dial if the link has no connection.
     pub(super) fn enqueue(
         self: &Arc<Self>,

@@ -17,7 +17,7 @@ impl Driver {
             if state.is_ring_followed() {
                 self.control.keep_ring_exclusive();
             }
-            self.control.command_majority(now, |majority| majority.set_store_status(now, state.store_status()));
+            self.control.set_store_status(now, state.store_status());
         }
     }
 

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use swimring_membership::State;
+use swimring_membership::{Instance, Peer, State};
 
 use super::Host;
-use crate::calls::Gone;
+use crate::calls::{Calls, Gone};
 
 /// How long the connection to a member that has left is kept for its last responses.
 const LAST_RESPONSES_TIMEOUT: Duration = Duration::from_secs(2);
@@ -28,15 +28,21 @@ pub(super) async fn follow_departures(host: Host) {
                 calls.forget(peer, instance.life);
             } else if leaving.insert(instance) {
                 // A member that has left may still be sending its last responses. One that is down sends nothing.
-                let calls = Arc::clone(calls);
-                tokio::spawn(async move {
-                    tokio::time::sleep(LAST_RESPONSES_TIMEOUT).await;
-                    // It may have refuted the news meanwhile.
-                    if !calls.view().lists_as_present(instance) {
-                        calls.forget(peer, instance.life);
-                    }
-                });
+                tokio::spawn(forget_once_silent(Arc::clone(calls), peer, instance));
             }
+        }
+    }
+}
+
+/// The news that a member has left may be false. It then refutes that, and goes on answering meanwhile.
+async fn forget_once_silent(calls: Arc<Calls>, peer: Peer, process: Instance) {
+    loop {
+        tokio::time::sleep(LAST_RESPONSES_TIMEOUT).await;
+        if calls.view().lists_as_present(process) {
+            return;
+        }
+        if !calls.is_lively(process) {
+            return calls.forget(peer, process.life);
         }
     }
 }

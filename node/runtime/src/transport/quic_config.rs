@@ -26,12 +26,18 @@ const PACKET_BYTES_MIN: u16 = 1_200;
 /// The flow control window of one stream for calls, in bytes.
 const STREAM_WINDOW: u32 = DUPLEX_BYTES as u32;
 
+/// A packet that later ones have overtaken is lost after this time, as in TCP's RACK (RFC 8985, section 6.2), or behind so
+/// many of them. With QUIC's defaults of 1.125 and 3, a path that reorders packets keeps the window at its minimum.
+const LOST_AFTER_ROUND_TRIPS: f32 = 1.25;
+const REORDERED_PACKETS_MAX: u32 = 20;
+
 /// quinn's defaults are meant for the open internet. A cluster needs few streams (quinn allocates each allowed one
 /// when it connects), bounded windows, a short estimate for the first round trip, and connections that stay open.
 pub(super) fn transport_config(class: Class, idle: IdleTimeouts, peer: IpAddr, clock: &Clock) -> TransportConfig {
     let mut config = TransportConfig::default();
     config.initial_rtt(Duration::from_millis(20));
     let int = VarInt::from_u32;
+    config.packet_threshold(REORDERED_PACKETS_MAX).time_threshold(LOST_AFTER_ROUND_TRIPS);
     match class {
         Class::Gossip => {
             config.max_idle_timeout(Some(timeout(idle.gossip)));

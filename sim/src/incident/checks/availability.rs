@@ -111,7 +111,8 @@ fn limits_ejection(now: &Snapshot, caller: usize, _holders: &[usize]) -> bool {
 /// Whether the caller is all that is left of a majority in which the other member is ejected.
 fn has_single_owner(now: &Snapshot, caller: usize, _holders: &[usize]) -> bool {
     let members = now.nodes_with(|node| node.process != Process::Spare);
-    members.len() > 2 && now.nodes[caller].present.len() == 1 && now.nodes.iter().any(|node| node.is_ejected)
+    let owners = now.nodes[caller].present.iter().filter(|member| !now.nodes[**member].is_bystander);
+    members.len() > 2 && owners.count() == 1 && now.nodes.iter().any(|node| node.is_ejected)
 }
 
 fn has_poor_link(snapshot: &Snapshot, caller: usize, holders: &[usize]) -> bool {

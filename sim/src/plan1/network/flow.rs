@@ -30,7 +30,7 @@ const INITIAL_RTT: Duration = Duration::from_millis(20);
 /// The share of the window that is kept after a loss, in tenths.
 const AFTER_LOSS_TENTHS: usize = 7;
 /// A packet is considered lost once a packet with a number this much higher was acknowledged.
-const REORDERED: u64 = 3;
+const REORDERED: u64 = 20;
 /// Limit on how often the retransmission timeout doubles.
 const BACKOFF_MAX: u32 = 16;
 
@@ -347,7 +347,7 @@ impl Flow {
         if self.unacked.front().is_none_or(|oldest| oldest.number > arrived) {
             return;
         }
-        let long = self.rtt * 9 / 8;
+        let long = self.rtt * 5 / 4;
         let lost =
             |sent: &Sent| sent.number + REORDERED <= arrived || (sent.number < arrived && at.since(sent.at) > long);
         let mut last = None;

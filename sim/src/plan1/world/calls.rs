@@ -385,13 +385,7 @@ impl World {
             // Usually the call has ended by then.
             CallEvent::Timer(process, call) if !self.is_open(process, call) => {}
             CallEvent::Timer(process, call) => self.deliver_call(process, CallInput::Timer(call)),
-            CallEvent::ForgetLeft(process, peer, life) => {
-                let view = self.hosts[process.host].app.as_ref().and_then(|app| app.view.as_deref());
-                let has_refuted = view.is_some_and(|view| view.lists_as_present(Instance { node: peer.id, life }));
-                if !has_refuted {
-                    self.dispatch_call(CallEvent::Forget(process, peer, life));
-                }
-            }
+            CallEvent::ForgetLeft(process, peer, life) => self.forget_once_silent(process, *peer, life),
             CallEvent::Forget(process, peer, life) => {
                 if self.hosts[process.host].process() == process {
                     self.forget_calls_to(process.host, *peer, life);

@@ -15,7 +15,7 @@ use super::{BATCH, CallEvent};
 use crate::checks::Property;
 use crate::network::connections::Process;
 use crate::world::event::DialResult;
-use crate::world::{World, WorldEvent};
+use crate::world::{LAST_ANSWERS, World, WorldEvent};
 
 /// A connection on which nothing was answered for this long must not get further calls.
 const SILENCE_MAX: Duration = Duration::from_millis(2_500);
@@ -84,6 +84,25 @@ impl World {
             self.check_accounting(process.host);
         }
         self.start_upkeep(process);
+    }
+
+    /// Forgets a process that is said to have left, unless it has refuted that or still answers.
+    pub(super) fn forget_once_silent(&mut self, process: Process, peer: Peer, life: u64) {
+        let host = &mut self.hosts[process.host];
+        if host.process() != process {
+            return;
+        }
+        let now = host.local(self.now);
+        let left = Instance { node: peer.id, life };
+        if host.app.as_ref().and_then(|app| app.view.as_deref()).is_some_and(|view| view.lists_as_present(left)) {
+            return;
+        }
+        if host.app.as_mut().and_then(|app| app.links.get_mut(left)).is_some_and(|link| link.is_lively(now)) {
+            let again = CallEvent::ForgetLeft(process, Box::new(peer), life);
+            self.schedule(self.now + LAST_ANSWERS, WorldEvent::Call(again));
+        } else {
+            self.forget_calls_to(process.host, peer, life);
+        }
     }
 
     /// Closes the connections to a process that was removed from the host's view, and checks that no others were
