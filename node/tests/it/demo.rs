@@ -39,6 +39,7 @@ fn a_short_demo_accounts_for_every_call_even_with_few_files_and_a_long_temporary
     assert_eq!(count("wrong_owner"), 0);
     assert!(count("hops_max") <= 2 && count("forwarded") > count("calls") / 2);
     assert_eq!(report["left"]["errors"], 0);
+    assert!(report["vanished"]["noticed_ms"][0].is_u64(), "{report}");
 }
 
 #[test]

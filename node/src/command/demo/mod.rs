@@ -1,7 +1,7 @@
 //! `swimring demo`: runs a cluster of real processes on this machine, under load, while members leave and join.
 //!
 //! It starts N processes and a load, kills one process, lets another one leave, starts a new one, and reports what
-//! the callers saw.
+//! the callers saw. At the end it freezes a process, which then is as silent as a host that has vanished.
 
 mod children;
 mod load;
@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use clap::Args;
+use rustix::process::Signal;
 use swimring::membership::Rng;
 use swimring::server::admin::MemberLine;
 use swimring::system::{OperatingSystem, System};
@@ -22,7 +23,7 @@ use swimring_runtime::options::numbers::{seconds, whole};
 
 use self::children::Cluster;
 use self::load::Load;
-use self::report::{Joined, Kept, Killed, Left, Report, show_progress};
+use self::report::{Joined, Kept, Killed, Left, Report, Story, Vanished, show_progress};
 use super::child_node::AdminClient;
 use super::screen::Screen;
 use super::value_parsers::switch;
@@ -111,8 +112,10 @@ async fn run_story(args: &DemoArgs) -> anyhow::Result<Report> {
     running.await.context("the load ended early")?;
     watching.abort();
     let values = Kept { written, kept: load::count_values(&cluster.live(), written).await };
+    let took = begun.elapsed();
+    let vanished = vanish(&mut cluster, &mut draws, &screen).await?;
     screen.clear();
-    let report = Report::new(nodes, begun.elapsed(), load.tally(), killed, left, joined, values);
+    let report = Report::new(nodes, took, load.tally(), Story { killed, left, joined, vanished }, values);
     cluster.end().await;
     Ok(report)
 }
@@ -130,9 +133,34 @@ async fn kill(cluster: &mut Cluster, load: &Load, draws: &mut Rng, screen: &Scre
     screen.say(&format!("kill -9 {}, which owns {}", child.name(), share(arcs)));
     let at = Instant::now();
     child.kill().await?;
+    let noticed_ms = ask_survivors(cluster, child.name(), at, screen).await?;
+    for (name, gained) in cluster.shares().await? {
+        screen.say(&format!("  {name} now owns {}", share(gained)));
+    }
+    Ok(Killed { node: child.name().into(), noticed_ms, arcs })
+}
+
+/// Freezes a random process until all others have noticed. Its ports stay open, so only its silence tells them.
+async fn vanish(cluster: &mut Cluster, draws: &mut Rng, screen: &Screen) -> anyhow::Result<Vanished> {
+    let mut child = cluster.remove(draws.index(cluster.len()));
+    screen.say(&format!("{} freezes, as if its host had vanished", child.name()));
+    let at = Instant::now();
+    child.signal(Signal::STOP)?;
+    let noticed_ms = ask_survivors(cluster, child.name(), at, screen).await?;
+    child.kill().await?;
+    Ok(Vanished { node: child.name().into(), noticed_ms })
+}
+
+/// Returns after how many milliseconds each process has listed the victim as down.
+async fn ask_survivors(
+    cluster: &Cluster,
+    victim: &str,
+    at: Instant,
+    screen: &Screen,
+) -> anyhow::Result<Vec<Option<u64>>> {
     let asked = cluster
         .iter()
-        .map(|survivor| wait_until_noticed(survivor.admin.clone(), survivor.name().into(), child.name().into(), at));
+        .map(|survivor| wait_until_noticed(survivor.admin.clone(), survivor.name().into(), victim.into(), at));
     let asked: Vec<_> = asked.map(tokio::spawn).collect();
     let mut noticed_ms = Vec::new();
     for task in asked {
@@ -141,10 +169,7 @@ async fn kill(cluster: &mut Cluster, load: &Load, draws: &mut Rng, screen: &Scre
         screen.say(&format!("  {survivor} noticed {text}"));
         noticed_ms.push(after.map(|after| after.as_millis() as u64));
     }
-    for (name, gained) in cluster.shares().await? {
-        screen.say(&format!("  {name} now owns {}", share(gained)));
-    }
-    Ok(Killed { node: child.name().into(), noticed_ms, arcs })
+    Ok(noticed_ms)
 }
 
 async fn wait_until_noticed(

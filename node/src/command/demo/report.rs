@@ -34,6 +34,22 @@ pub(super) struct Joined {
     pub(super) ready_ms: u64,
 }
 
+/// The process that was frozen.
+#[derive(Serialize)]
+pub(super) struct Vanished {
+    pub(super) node: String,
+    /// Like [`Killed::noticed_ms`].
+    pub(super) noticed_ms: Vec<Option<u64>>,
+}
+
+/// What has happened to the processes.
+pub(super) struct Story {
+    pub(super) killed: Killed,
+    pub(super) left: Left,
+    pub(super) joined: Joined,
+    pub(super) vanished: Vanished,
+}
+
 /// The values that were written before anything happened.
 #[derive(Serialize)]
 pub(super) struct Kept {
@@ -64,21 +80,15 @@ pub(super) struct Report {
     killed: Killed,
     left: Left,
     joined: Joined,
+    vanished: Vanished,
     values: Kept,
     /// The errors of failed calls and descriptions of wrong values, with their number.
     said: BTreeMap<String, u64>,
 }
 
 impl Report {
-    pub(super) fn new(
-        nodes: usize,
-        took: Duration,
-        mut tally: Tally,
-        killed: Killed,
-        left: Left,
-        joined: Joined,
-        values: Kept,
-    ) -> Self {
+    pub(super) fn new(nodes: usize, took: Duration, mut tally: Tally, story: Story, values: Kept) -> Self {
+        let Story { killed, left, joined, vanished } = story;
         tally.latency_us.sort_unstable();
         let quantile = |of: usize| tally.latency_us.get(tally.latency_us.len() * of / 100).copied().unwrap_or(0);
         Self {
@@ -101,6 +111,7 @@ impl Report {
             killed,
             left,
             joined,
+            vanished,
             values,
             said: tally.errors,
         }
@@ -121,8 +132,10 @@ impl Report {
         wrong(self.ran_twice, "reads of a key that was written more often than it was put");
         wrong(self.left.errors, "calls that failed while a process left gracefully");
         wrong(self.hops_max.saturating_sub(2), "hops too many");
-        let unnoticed = self.killed.noticed_ms.iter().filter(|ms| ms.is_none_or(|ms| ms > 10_000)).count();
-        wrong(unnoticed as u64, "survivors that did not notice the kill within 10 s");
+        let count_late =
+            |noticed_ms: &[Option<u64>]| noticed_ms.iter().filter(|ms| ms.is_none_or(|ms| ms > 10_000)).count() as u64;
+        wrong(count_late(&self.killed.noticed_ms), "survivors that did not notice the kill within 10 s");
+        wrong(count_late(&self.vanished.noticed_ms), "survivors that did not notice the frozen process within 10 s");
         if self.calls == 0 {
             problems.push("no calls at all".into());
         }
@@ -153,10 +166,8 @@ impl Report {
             "wrong values, owners, duplicates",
             format!("{}, {}, {}", self.wrong_value, self.wrong_owner, self.ran_twice),
         );
-        // `None` if one of them never noticed.
-        let slowest = self.killed.noticed_ms.iter().copied().try_fold(0, |slowest, ms| ms.map(|ms| slowest.max(ms)));
-        let slowest = slowest.map_or_else(|| "not within the run".to_owned(), |ms| format!("after {ms} ms"));
-        row("kill -9 noticed by all", format!("{} {slowest}", self.killed.node));
+        row("kill -9 noticed by all", noticed_by_all(&self.killed.node, &self.killed.noticed_ms));
+        row("vanished host noticed by all", noticed_by_all(&self.vanished.node, &self.vanished.noticed_ms));
         row("errors while a process left", format!("{} ({})", self.left.errors, self.left.node));
         row("a new process took keys", format!("{} after {} ms", self.joined.node, self.joined.ready_ms));
         outln!("");
@@ -166,6 +177,12 @@ impl Report {
     fn share(&self) -> f64 {
         self.forwarded as f64 * 100.0 / self.calls.max(1) as f64
     }
+}
+
+fn noticed_by_all(node: &str, noticed_ms: &[Option<u64>]) -> String {
+    // `None` if one of them never noticed.
+    let slowest = noticed_ms.iter().try_fold(0, |slowest, ms| ms.map(|ms| slowest.max(ms)));
+    slowest.map_or_else(|| format!("{node} not within the run"), |ms| format!("{node} after {ms} ms"))
 }
 
 /// Ends a report with what went wrong, and with the errors that callers saw.
