@@ -300,12 +300,13 @@ impl Swimring {
     }
 
     /// The owner of `key` on the ring of this node's view. It has the key's values, and runs the calls of all services that all
-    /// members have registered.
+    /// members have registered. Under the majority rule, a member that is down stays the owner until its lease has ended,
+    /// although its values have moved.
     ///
     /// # Errors
     /// If no member owns keys.
     pub fn owner(&self, key: &[u8]) -> Result<NodeId, swimring_ring::EmptyRing> {
-        self.host.owner(key)
+        self.view().owner_by_lease(self.hash(key))
     }
 
     /// The member that runs the calls and streams of `service` for `key`: the key's owner among the members that have

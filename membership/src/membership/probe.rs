@@ -34,7 +34,7 @@ const STEPS: u32 = 8;
 /// Helpers are asked after this many steps, with the third direct ping. The other five steps are left for their answers.
 const HELPERS_AT_STEP: u32 = 3;
 
-/// A node loses packets if so many of its last 32 answered rounds needed a second ping.
+/// A node loses packets if so many of its last 64 answered probes needed a second ping.
 const REPEATS_OF_LOSSY_NODE: u32 = 3;
 
 /// One probe in flight.
@@ -81,8 +81,8 @@ pub(super) struct Prober {
     pub(super) settled_at: Instant,
     /// Whether each of the last eight rounds was answered. The lowest bit is the newest.
     round_history: u8,
-    /// Whether each of the last answered rounds needed more than one ping. The lowest bit is the newest.
-    repeat_history: u32,
+    /// Whether each of the last answered probes needed more than one ping. The lowest bit is the newest.
+    repeat_history: u64,
     /// The last member that answered a round.
     last_answered_by: Option<NodeId>,
     pub(super) answers: Answers,
@@ -566,8 +566,8 @@ impl Membership {
             if probe.step == 1 {
                 self.prober.measure(from.id, now.since(probe.started));
             }
-            if probe.purpose == Purpose::Round && self.prober.round_trips.contains_key(&from.id) {
-                self.prober.repeat_history = self.prober.repeat_history << 1 | u32::from(probe.step > 1);
+            if probe.purpose.is_thorough() && self.prober.round_trips.contains_key(&from.id) {
+                self.prober.repeat_history = self.prober.repeat_history << 1 | u64::from(probe.step > 1);
             }
             self.on_confirmation(probe.started, belief);
             self.on_probe_answered(now, seq, &probe);

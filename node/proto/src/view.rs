@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 use swimring_forwarder::wire::Scope;
 use swimring_forwarder::{Ownership, Resolution};
 use swimring_membership::{Founding, Instance, Member, Members, Membership, NodeId, Peer, Phase, State};
-use swimring_ring::{KeyHash, Placement, Ring, RingMember};
+use swimring_ring::{EmptyRing, KeyHash, Placement, Ranking, Ring, RingMember};
 
 pub use self::rings::{Owners, Rings, ring_member};
 use self::roles::Roles;
@@ -36,6 +36,7 @@ pub struct View {
     members: Members,
     /// `None`: the same as `members`.
     members_by_lease: Option<Members>,
+    ranking_by_lease: Arc<OnceLock<Ranking>>,
     owners: Arc<Owners>,
     /// Computed for the first call.
     roles: Arc<OnceLock<Roles>>,
@@ -70,6 +71,7 @@ impl View {
             agreement: None,
             members: membership.roster().members().clone(),
             members_by_lease: membership.members_by_lease(),
+            ranking_by_lease: Arc::default(),
             owners: same.unwrap_or_else(owners),
             roles: Arc::default(),
             placement,
@@ -179,6 +181,16 @@ impl View {
     /// All members, as services and work see them: one that was removed is still a suspect until its lease has ended.
     pub(crate) fn members_by_lease(&self) -> impl Iterator<Item = &Member> {
         self.members_by_lease.as_ref().unwrap_or(&self.members).iter().map(|(_, member)| member)
+    }
+
+    /// The owner of `key` on a ring that still has the leaseholders.
+    #[doc(hidden)]
+    pub fn owner_by_lease(&self, key: KeyHash) -> Result<NodeId, EmptyRing> {
+        if !self.has_leaseholders() {
+            return self.ring().owner(key);
+        }
+        let owners = self.members_by_lease().filter(|member| member.owns()).map(ring_member);
+        self.ranking_by_lease.get_or_init(|| self.ring().ranking_of(owners)).owner(key).ok_or(EmptyRing)
     }
 
     /// Whether a member that was removed may still serve under its lease.

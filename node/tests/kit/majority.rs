@@ -46,11 +46,13 @@ fn the_small_side_stops_before_the_large_one_takes_over_and_that_calls_no_value_
     crate::seeds([0]).run(async |sim| {
         let nodes = start(&sim, 5).await;
         let (small, large) = nodes.split_at(2);
+        let owners_at = |node: &Swimring| Vec::from_iter((0..KEYS).map(|key| node.owner(&key.to_le_bytes())));
+        let owners = owners_at(&small[0]);
         sim.partition(&[0, 1], &[2, 3, 4]);
         let cut_at = sim.elapsed();
         while small.iter().any(Swimring::is_ready) {
             assert!(sim.elapsed() < cut_at + 5 * SECOND);
-            assert!(large.iter().all(|node| node.view().ring_members().len() == 5), "keys have two owners");
+            assert!(large.iter().all(|node| owners_at(node) == owners), "keys have two owners");
             sleep(SECOND / 50).await;
         }
         let refusals = write_all(&small[0], 2).await;
@@ -74,6 +76,28 @@ fn the_small_side_stops_before_the_large_one_takes_over_and_that_calls_no_value_
         sim.settled().await;
         assert_all_there(&small[0]).await;
     });
+}
+
+#[test]
+fn calls_and_arcs_of_a_crashed_member_wait_for_its_lease_but_its_values_do_not() {
+    for follows_arcs in [false, true] {
+        crate::seeds([0]).run(async |sim| {
+            let echo = tower::service_fn(|request: swimring::Request| async { Ok(request.body) });
+            let nodes = sim.start(3, move |builder| app(builder).service("echo", echo)).await;
+            assert!(write_all(&nodes[0], 1).await.iter().all(Result::is_ok));
+            let _events = follows_arcs.then(|| nodes[0].arc_events());
+            sleep(2 * SECOND).await;
+            let dead = nodes[2].id();
+            let has_calls = || (0..KEYS).any(|key| nodes[0].owner_of("echo", &key.to_le_bytes()) == Some(dead));
+            sim.kill(2).await;
+            let (read, ()) = tokio::join!(tokio::time::timeout(4 * SECOND, read_all(&nodes[0])), sleep(4 * SECOND));
+            assert_eq!(nodes[0].view().ring_members().len(), if follows_arcs { 3 } else { 2 });
+            assert!(follows_arcs || read == Ok(vec![Ok(Some(1)); KEYS as usize]));
+            assert!(has_calls());
+            sim.settled().await;
+            assert!(!has_calls());
+        });
+    }
 }
 
 #[test]

@@ -87,7 +87,7 @@ fn member(name: &str, now: Instant) -> Membership {
 fn a_record_ends_with_the_formats_that_its_node_understands() {
     let record = member("a", Instant::from_millis(1_000)).record().clone();
     let of_first_release = "016101000100007f000001fb0a1f007f000001fb0b1f00010000";
-    assert_eq!(hex(record.bytes()), format!("{of_first_release}fbff1f"));
+    assert_eq!(hex(record.bytes()), format!("{of_first_release}fbff3f"));
     assert!(record.formats().contains(Formats::RELAYED_PACKETS));
     let cluster = Name::new("test").expect("the name is valid");
     let earlier = Record::parse(&cluster, bytes(of_first_release)).expect("the record is valid");
@@ -113,9 +113,12 @@ fn each_format_keeps_its_bit() {
         Formats::JOBS,
         Formats::LINEAGE,
         Formats::TRANSFERS,
+        Formats::QUICK_REMOVAL,
     ];
     assert_eq!(
-        codec::decode(&[1, 2, 4, 8, 16, 32, 64, 128, 251, 0, 1, 251, 0, 2, 251, 0, 4, 251, 0, 8, 251, 0, 16]),
+        codec::decode(&[
+            1, 2, 4, 8, 16, 32, 64, 128, 251, 0, 1, 251, 0, 2, 251, 0, 4, 251, 0, 8, 251, 0, 16, 251, 0, 32
+        ]),
         Ok(formats)
     );
 }
@@ -129,7 +132,7 @@ fn offers_follow_the_formats() {
         offers.services_only_weight = Some(3);
         offers.work = vec![WorkOffer::new(OfferId::of("foobar"), 16, true)];
     });
-    let without_offers = "016101010100007f000001fb0a1f007f000001fb0b1f00010000fbff1f";
+    let without_offers = "016101010100007f000001fb0a1f007f000001fb0b1f00010000fbff3f";
     let pinned = format!("{without_offers}0101e40c292c010301bf9cf9681001");
     assert_eq!(hex(member.record().bytes()), pinned);
     let cluster = Name::new("test").expect("the name is valid");
@@ -160,7 +163,7 @@ fn commitments_follow_the_impairment() {
     commitments.stops_tasks = true;
     member.announce(now, Phase::Joining, None, commitments);
     assert_eq!(member.record().commitments(), commitments);
-    assert!(hex(member.record().bytes()).ends_with("fbff1f000000000100"));
+    assert!(hex(member.record().bytes()).ends_with("fbff3f000000000100"));
 }
 
 /// Asks `member` for the record of `id`, as `asker`, and returns the records in its answer.

@@ -571,9 +571,9 @@ mod tests {
     fn the_window_shrinks_after_a_loss_and_grows_with_acknowledgements() {
         let mut flow = Flow::new(Class::Calls, at(0));
         flow.push_frame(None, &vec![7; 40_000]);
-        let sent: Vec<Packet> = std::iter::from_fn(|| flow.poll(at(0))).collect();
-        let last = sent.last().expect("packets were sent").clone();
-        read(&mut flow, at(5), last);
+        flow.poll(at(0)).expect("the packet that is lost");
+        let later = flow.poll(at(4)).expect("the window has room");
+        read(&mut flow, at(5), later);
         flow.acknowledge(Some(at(10)));
         flow.resolve(at(10));
         assert!(flow.window < WINDOW_BYTES, "{}", flow.window);

@@ -13,9 +13,9 @@ fn a_single_crash_excuses_only_its_own_keys_and_only_for_five_seconds() {
 
 #[test]
 fn other_faults_are_detected_within_fifteen_seconds() {
-    let crashed = || Story::of(DEFAULT).at(10).cut(&[N3]).crash(&[N3]).at(13).settle();
-    crashed().at(24).fail(N2, Outcome::Unknown).assert_allowed_by(Rule::Detection);
-    crashed().at(26).fail(N2, Outcome::Unknown).assert_violates(Property::Serves);
+    let healed = || Story::of(DEFAULT).at(10).cut(&[N3]).at(13).settle();
+    healed().at(27).fail(N2, Outcome::Unknown).assert_allowed_by(Rule::Detection);
+    healed().at(29).fail(N2, Outcome::Unknown).assert_violates(Property::Serves);
 }
 
 #[test]

@@ -177,7 +177,7 @@ impl Story {
             node.is_ready = true;
             node.era = node.era.or(self.settings.has_majority_rule.then_some(0));
             node.has_vote = true;
-            node.voters = members.len();
+            node.voters = if self.settings.has_majority_rule { members.len() } else { 0 };
             node.present = members.clone();
             node.ring = Some(self.history.rings.len());
         }
