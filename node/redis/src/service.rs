@@ -26,7 +26,7 @@ use crate::commands::gaps::may_be_missing;
 use crate::commands::reply::Reply;
 use crate::commands::run::{Database, is_internal};
 use crate::commands::split::Command;
-use crate::commands::table::count_keys;
+use crate::commands::table::{count_keys, find};
 use crate::commands::{inline_key, tag};
 use crate::scripts::Runner;
 
@@ -178,7 +178,8 @@ async fn run_batch(
     let Step::Done(((answers, copied), _)) = store.run(request, &[] as &[&[u8]], mode, run).await else {
         return Ok(Step::Elsewhere);
     };
-    copied.wait().await?;
+    let only_reads = || batch.commands.iter().all(|command| find(command[0].0).is_some_and(|spec| spec.is_read));
+    copied.wait_or_refuse(only_reads).await?;
     Ok(Step::Done(answers))
 }
 

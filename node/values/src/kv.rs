@@ -137,7 +137,7 @@ impl Store {
         match step.await {
             Step::Done((result, copied)) => {
                 let answer = result?;
-                copied.wait().await?;
+                copied.wait_or_refuse(|| command == Command::Get).await?;
                 Ok(answer)
             }
             Step::Elsewhere => {

@@ -96,8 +96,7 @@ impl OwnerBatch<'_> {
     /// The replies if its call has failed. `None`: a read that is sent again, because only a write kept the call from being
     /// repeated. A read before a write at the same key hash is not: it might then see that write.
     fn replies_after(&self, error: &Reply) -> Vec<Option<Reply>> {
-        let was_lost = result(Outcome::Unknown(Unknown::Lost)).is_err_and(|lost| lost == *error);
-        let may_repeat = was_lost && self.parts.iter().any(|part| !part.is_read);
+        let may_repeat = is_lost(error) && self.parts.iter().any(|part| !part.is_read);
         let mut replies = Vec::with_capacity(self.parts.len());
         for parts in self.parts.chunk_by(|one, next| one.key_hash == next.key_hash) {
             let repeated = parts.iter().rev().take_while(|part| may_repeat && part.is_read).count();
@@ -124,6 +123,15 @@ struct Progress<'a> {
 
 /// Runs commands. Those on the same keys run in order, and all others at the same time.
 pub(super) async fn run(redis: &Redis, database: u8, commands: &[Keyed]) -> Vec<Reply> {
+    let mut replies = run_once(redis, database, commands).await;
+    // This node may have lost its keys while it confirmed the reads.
+    if replies.as_ref().is_err_and(is_lost) && commands.iter().all(|command| command.spec.is_read) {
+        replies = Box::pin(run_once(redis, database, commands)).await;
+    }
+    replies.unwrap_or_else(|error| vec![error; commands.len()])
+}
+
+async fn run_once(redis: &Redis, database: u8, commands: &[Keyed]) -> Result<Vec<Reply>, Reply> {
     let mut left = Vec::with_capacity(commands.len());
     for keyed in commands {
         for command in &keyed.parts {
@@ -136,11 +144,9 @@ pub(super) async fn run(redis: &Redis, database: u8, commands: &[Keyed]) -> Vec<
     left.sort_by_key(|part| part.key_hash);
     let mut progress =
         Progress { redis, database, answers, answer_bytes: 0, left, is_retry: false, copied: Vec::new() };
-    if let Err(error) = progress.run().await {
-        return vec![error; commands.len()];
-    }
+    progress.run().await?;
     let mut answers = progress.answers.into_iter();
-    commands.iter().map(|command| command.answer(&mut answers)).collect()
+    Ok(commands.iter().map(|command| command.answer(&mut answers)).collect())
 }
 
 /// Runs one short command, as most clients send them, without splitting and joining. `None`: it has not run.
@@ -159,7 +165,12 @@ pub(super) async fn run_single(redis: &Redis, database: u8, command: &Command, i
     }
     let store = redis.store().filter(|_| redis.calls().is_confirmed_now(&view))?;
     let (mut replies, copied) = run_now(store, redis.calls(), database, &[(key_hash, command)]);
-    if copied.exist() { replies.pop()? } else { Box::pin(wait(redis, vec![copied])).await.err().or(replies.pop()?) }
+    if !copied.exist()
+        && let Err(error) = Box::pin(wait(redis, vec![copied])).await
+    {
+        return (!is_lost(&error)).then_some(error);
+    }
+    replies.pop()?
 }
 
 impl<'a> Progress<'a> {
@@ -279,6 +290,11 @@ async fn wait(redis: &Redis, copied: Vec<Copied>) -> Result<(), Reply> {
         () = tokio::time::sleep(CALL_TIMEOUT) => Outcome::Unknown(Unknown::Deadline),
     };
     result(outcome).map(|_| ())
+}
+
+/// Whether this is the error of a command whose owner was lost before the deadline.
+fn is_lost(error: &Reply) -> bool {
+    result(Outcome::Unknown(Unknown::Lost)).is_err_and(|lost| lost == *error)
 }
 
 pub(super) fn too_long() -> Reply {

@@ -132,7 +132,9 @@ impl Driver {
                     Class::Gossip => ("gossip", own.gossip),
                     Class::Calls => ("calls", own.calls),
                 };
-                if let Some(member) = name(by)
+                // Just after a restart, that member may still wait because of a failed dial of the last process.
+                let is_first = self.port.should_log_about(&by, &format_args!("first failure of {port}"));
+                if let Some(member) = name(by).filter(|_| !is_first)
                     && self.port.should_log_about(&by, &port)
                 {
                     log_event!(

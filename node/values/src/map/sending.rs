@@ -154,8 +154,8 @@ impl RawMap {
 
     pub(super) async fn send(&self, key: &[u8], action: Action<'_>) -> Result<Bytes, MapError> {
         let is_repeatable_write = action.is_repeatable_write();
-        let is_read = action.is_repeatable() && !is_repeatable_write;
-        let response = self.values.calls().call_across_failover(is_read, || self.options(key, action.clone())).await;
+        let response =
+            self.values.calls().call_across_failover(action.is_read(), || self.options(key, action.clone())).await;
         Ok(if is_repeatable_write { result_of_write(response, None)? } else { response.into_result()? })
     }
 

@@ -74,12 +74,12 @@ impl Owner {
                 return Err(HandlerError::NotOwner);
             }
             // Only its caller repeats a write, because it has to know of each attempt that may have run.
-            let idempotent = operation.action.is_repeatable() && !operation.action.is_repeatable_write();
+            let idempotent = operation.action.is_read();
             let answered = Box::pin(self.store.pass_on(SERVICE, &request, idempotent)).await?;
             return answered.ok_or_else(|| "the key has moved to a node without maps".into());
         };
         if !copied.exist() {
-            copied.wait().await?;
+            copied.wait_or_refuse(|| operation.action.is_read() && !has_written).await?;
         }
         let CopyPolicy { count: copies, is_strict, .. } = operation.copies;
         if has_written

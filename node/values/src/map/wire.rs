@@ -205,6 +205,11 @@ impl Action<'_> {
         matches!(self, Self::Call(..) | Self::Touch)
     }
 
+    /// Whether its caller need not know how often it has run.
+    pub(super) fn is_read(&self) -> bool {
+        self.is_repeatable() && !self.is_repeatable_write()
+    }
+
     /// Whether it may be sent again if its outcome is not known.
     pub(super) fn is_repeatable(&self) -> bool {
         !matches!(

@@ -142,6 +142,10 @@ impl<W> Epochs<W> {
         if chosen.present != self.chosen.present {
             self.note_silences(stored, &chosen.present);
             self.end_epoch(stored);
+            if self.is_dropped_unasked(&view, &chosen) {
+                // The next owners have gone on without its report, so they know nothing of its callers.
+                self.doubt_all(stored);
+            }
         }
         if view.lapses() != self.view.lapses() {
             self.doubt_all(stored);
@@ -161,6 +165,12 @@ impl<W> Epochs<W> {
             stored.past.has_caught_up = true;
         }
         stored.release_watchers_of_moved_keys();
+    }
+
+    /// Whether the next list lacks this owner, although it has not given up its keys.
+    fn is_dropped_unasked(&self, view: &ClusterView, next: &Chosen) -> bool {
+        let stays = next.present.owners.iter().any(|owner| owner.process == self.me);
+        self.own_place().is_some() && !stays && view.is_owner(self.me.node)
     }
 
     /// Begins to take part in the present epoch, unless the store cannot say yet what it has.

@@ -102,6 +102,12 @@ impl Copied {
         let has_lost_majority = self.majority.is_some_and(|(majority, lapses)| majority.lapses() != lapses);
         if has_lost_majority { Err(HandlerError::Unknown) } else { Ok(()) }
     }
+
+    /// Like [`wait`](Self::wait). A read that cannot be confirmed has had no effect, so its caller may ask the next owner.
+    #[doc(hidden)]
+    pub async fn wait_or_refuse(self, is_read: impl FnOnce() -> bool) -> Result<(), HandlerError> {
+        self.wait().await.map_err(|doubt| if is_read() { HandlerError::NotOwner } else { doubt })
+    }
 }
 
 /// The version of each key that was read, and whether it had a value.
