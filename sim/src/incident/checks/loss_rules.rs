@@ -199,12 +199,19 @@ impl<'a> Case<'a> {
             Some(Rule::OldFiles)
         } else if all_holders(&|holder| self.has_lost_files(holder)) {
             Some(Rule::HoldersLost)
-        } else if all_holders(&is_gone) {
+        } else if all_holders(&is_gone) || self.is_saved_by_no_node() {
             Some(Rule::LastSecond)
         } else {
             let is_in_gap = self.reader.is_in_gap && all_holders(&|holder| is_gone(holder) || is_away(holder));
             (is_in_gap && may_serve_in_gap).then_some(Rule::Gap)
         }
+    }
+
+    /// Whether all nodes that ran during the write have crashed right after it. Its ring may have been too brief for a snapshot.
+    fn is_saved_by_no_node(&self) -> bool {
+        let snapshots = self.run.around(&self.write.time).iter();
+        let running: Nodes = snapshots.flat_map(|now| now.nodes_with(|node| node.process.exists())).collect();
+        self.unseen == self.period && running.iter().all(|node| self.has_crashed_before_saving(*node))
     }
 
     /// Without `--save-sync`, the files of a node that has crashed prove nothing. Its arcs wait for their other holders.
@@ -267,10 +274,14 @@ impl<'a> Case<'a> {
     }
 
     fn lacks_on_disk(&self, holder: usize) -> bool {
+        self.has_crashed_before_saving(holder) || self.has_lost_files(holder)
+    }
+
+    fn has_crashed_before_saving(&self, holder: usize) -> bool {
         // The write waits for the running batch, and then for its own.
         let saved_by = self.write.time.end + SAVED_WITHIN + 2 * slow_disks::sync_time(self.run, &self.write.time);
         let has_crashed_before = self.run.lost_in(&(self.write.time.start..saved_by)).contains(&holder);
-        !self.run.settings.syncs && has_crashed_before || self.has_lost_files(holder)
+        !self.run.settings.syncs && has_crashed_before
     }
 
     /// While a holder is silent, the owner puts the copy at any other node.

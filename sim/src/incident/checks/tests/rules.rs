@@ -107,6 +107,13 @@ fn a_value_is_lost_only_with_all_its_holders_at_once_and_the_status_says_so() {
 }
 
 #[test]
+fn a_write_just_after_a_failover_is_lost_only_if_all_other_nodes_crash_too() {
+    let written = || Story::of(SAVING).at(9).crash(&[N2]).at(10).update(N1, "a");
+    written().restart(ALL).at(20).read(N1, "").assert_allowed_by(Rule::LastSecond);
+    written().restart(HOLDERS).at(20).read(N1, "").assert_violates(Property::ValueSurvives);
+}
+
+#[test]
 fn a_crash_of_all_nodes_loses_only_the_last_second() {
     let restarted = || Story::of(SAVING).at(8).update(N1, "a").at(10).update(N1, "ab").restart(ALL).at(20);
     restarted().read(N1, "a").assert_allowed_by(Rule::LastSecond);
