@@ -34,13 +34,13 @@ pub mod system {
     };
 }
 
-/// Calls whose bodies are serde values, encoded with bincode.
+/// Calls whose bodies are serde values.
 ///
-/// Caller and service must use the same types, because bincode's encoding does not describe itself. If a type
-/// changes, register the new version as a service of its own.
+/// With `named`, bodies carry the names of fields and variants, so a deploy can change the types. With `typed`, they are in bincode,
+/// and caller and service must have the same types.
 pub mod typed {
     #[doc(inline)]
-    pub use swimring_runtime::typed::{CallError, TypedFuture, Unencodable, typed};
+    pub use swimring_runtime::typed::{CallError, TypedFuture, Unencodable, named, typed};
 }
 
 /// The names of metrics.

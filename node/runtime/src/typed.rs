@@ -1,4 +1,4 @@
-//! Calls whose bodies are serde values, encoded with bincode.
+//! Calls whose bodies are serde values. This file has those in bincode.
 
 use std::borrow::Cow;
 use std::cell::Cell;
@@ -13,12 +13,16 @@ use serde::de::DeserializeOwned;
 use swimring_forwarder::{NotExecuted, Outcome, Unknown};
 
 use self::bounded_decode::Bounded;
+pub use self::named::named;
 use crate::calls::CallResponse;
 use crate::host::CallRequest;
 use crate::service::{Handler, Request, ServiceError, handler};
 
 #[doc(hidden)]
 pub mod bounded_decode;
+#[doc(hidden)]
+pub mod format;
+mod named;
 
 /// The most bytes that bincode may claim while it decodes one value.
 const VALUE_BYTES_MAX: usize = 256 * 1_024 * 1_024;
@@ -33,8 +37,16 @@ const CONFIG: Configuration<LittleEndian, Varint, Limit<VALUE_BYTES_MAX>> = conf
 
 /// The value cannot be encoded, for example because it contains a map without a known length.
 #[derive(Debug, thiserror::Error)]
-#[error("the value cannot be encoded: {0}")]
-pub struct Unencodable(#[source] bincode::error::EncodeError);
+#[error(transparent)]
+pub struct Unencodable(Cause);
+
+#[derive(Debug, thiserror::Error)]
+enum Cause {
+    #[error("the value cannot be encoded: {0}")]
+    Positional(#[source] bincode::error::EncodeError),
+    #[error("the value cannot be encoded: {0}")]
+    Named(String),
+}
 
 /// Why a call has no value.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -101,7 +113,7 @@ impl CallResponse {
 /// Encodes a value as the body of a call.
 #[doc(hidden)]
 pub fn encode(value: &impl Serialize) -> Result<Vec<u8>, Unencodable> {
-    bincode::serde::encode_to_vec(value, CONFIG).map_err(Unencodable)
+    bincode::serde::encode_to_vec(value, CONFIG).map_err(|problem| Unencodable(Cause::Positional(problem)))
 }
 
 /// How much memory the elements of a value may take that is decoded from `body`.
@@ -120,6 +132,8 @@ pub fn decode<T: DeserializeOwned>(body: &[u8]) -> Option<T> {
 
 /// Makes a service of an async function that takes the request and the value decoded from its body. If the function
 /// fails, or the body does not decode, the caller gets the error's text as [`CallError::Executed`].
+///
+/// Bodies are in bincode, so the types must never change. Prefer [`named()`].
 pub fn typed<F, Fut, T, R, E>(function: F) -> Handler<impl Fn(Request) -> TypedFuture + Clone + Send + Sync + 'static>
 where
     F: Fn(Request, T) -> Fut + Clone + Send + Sync + 'static,

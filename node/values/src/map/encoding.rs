@@ -1,16 +1,13 @@
 //! How the values of maps, and the arguments and answers of methods, become bytes.
 
-use std::marker::PhantomData;
-
-use rmp_serde::config::BytesMode;
-use serde::de::{DeserializeOwned, DeserializeSeed};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use swimring_runtime::typed;
-use swimring_runtime::typed::bounded_decode::Bounded;
+use swimring_runtime::typed::Unencodable;
+use swimring_runtime::typed::format::{Format, NIL, encode_packed};
 
 use super::wire::Failure;
 
-/// How a map writes its values. It always reads both.
+/// How a map writes its values, or a caller its commands for actors. Both are always read.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Encoding {
@@ -21,19 +18,28 @@ pub enum Encoding {
     Positional,
 }
 
-/// MessagePack's `nil`. It stands for `None`, `Some(())` and `Some(None)` alike, so at the top level bincode follows to say which.
-const NIL: u8 = 0xc0;
 /// `None`, with names.
 pub(super) const NONE: &[u8] = &[NIL, 0];
 /// From this length on, lists of bytes are packed if the type can read them so. Otherwise a `Vec<u8>` takes up to twice its length.
 const PACKED_FROM: usize = 1 << 20;
 
+impl From<Unencodable> for Failure {
+    fn from(problem: Unencodable) -> Self {
+        Self::Unencodable(problem.to_string())
+    }
+}
+
 impl Encoding {
-    pub(super) fn encode(self, value: &(impl Serialize + ?Sized)) -> Result<Vec<u8>, Failure> {
+    #[doc(hidden)]
+    pub const fn format(self) -> Format {
         match self {
-            Self::Named => encode_named(value, BytesMode::Normal),
-            Self::Positional => typed::encode(&value).map_err(|problem| Failure::Unencodable(problem.to_string())),
+            Self::Named => Format::Named,
+            Self::Positional => Format::Positional,
         }
+    }
+
+    pub(super) fn encode(self, value: &(impl Serialize + ?Sized)) -> Result<Vec<u8>, Failure> {
+        Ok(self.format().encode(value)?)
     }
 
     /// Like [`encode`](Self::encode), for a value that is stored.
@@ -42,45 +48,21 @@ impl Encoding {
         if self == Self::Positional || bytes.len() < PACKED_FROM {
             return Ok(bytes);
         }
-        let packed = encode_named(value, BytesMode::ForceIterables)?;
+        let packed = encode_packed(value)?;
         Ok(if packed.len() < bytes.len() && self.decode::<V>(&packed).is_ok() { packed } else { bytes })
     }
 
     pub(super) fn decode<T: DeserializeOwned>(self, bytes: &[u8]) -> Result<T, Failure> {
-        if self == Self::Positional {
-            return typed::decode(bytes).ok_or_else(|| Failure::OtherType("it was written without field names".into()));
-        }
-        if let Some(value) =
-            bytes.strip_prefix(&[NIL]).filter(|which| which.first() == Some(&1)).and_then(typed::decode)
-        {
-            return Ok(value);
-        }
-        let mut deserializer = rmp_serde::Deserializer::from_read_ref(bytes).with_human_readable();
-        let decoded = Bounded::new(PhantomData::<T>, &typed::memory_for(bytes)).deserialize(&mut deserializer);
-        decoded.map_err(|problem| Failure::OtherType(problem.to_string()))
+        self.format().decode(bytes).map_err(Failure::OtherType)
     }
 }
 
 /// The bytes of a [`Failed`](super::Failed) with an argument that is already encoded.
 pub(super) fn encode_failed(argument: &[u8], reason: &str) -> Vec<u8> {
     const MAP_OF_TWO: &[u8] = &[0x82];
-    let text = |text: &str| encode_named(text, BytesMode::Normal).expect("text can be encoded");
+    let text = |text: &str| Format::Named.encode(text).expect("text can be encoded");
     let argument = if argument.starts_with(&[NIL]) { &[NIL] } else { argument };
     [MAP_OF_TWO, &text("argument"), argument, &text("reason"), &text(reason)].concat()
-}
-
-fn encode_named(value: &(impl Serialize + ?Sized), mode: BytesMode) -> Result<Vec<u8>, Failure> {
-    let mut bytes = Vec::with_capacity(256);
-    // As for people, because serde reads flattened fields and tagged enums that way.
-    let mut serializer =
-        rmp_serde::Serializer::new(&mut bytes).with_struct_map().with_human_readable().with_bytes(mode);
-    value
-        .serialize(&mut serializer)
-        .map_err(|problem| Failure::Unencodable(format!("the value cannot be encoded: {problem}")))?;
-    if bytes == [NIL] {
-        bytes.extend(Encoding::Positional.encode(value)?);
-    }
-    Ok(bytes)
 }
 
 #[cfg(test)]
