@@ -18,5 +18,5 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let router = Router::new().route("/rooms/{room}", get(hello));
     let app = rooms.wrap(&node, router); // any instance accepts a request, and the room's owner runs it
     println!("http://{}/rooms/lobby", listener.local_addr()?);
-    Ok(axum::serve(listener, app).await?)
+    Ok(swimring::serve(listener, app, &node).await?) // until SIGTERM or Ctrl-C, and then leaves the cluster
 }

@@ -11,7 +11,6 @@ use axum::extract::{Path, State, WebSocketUpgrade};
 use axum::{Router, response::Response, routing::get};
 use swimring::Builder;
 use swimring::router::{AtOwner, KeyFrom};
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{Mutex, broadcast};
 
 type Rooms = Arc<Mutex<HashMap<String, broadcast::Sender<String>>>>;
@@ -37,7 +36,6 @@ async fn listen(State(rooms): State<Rooms>, Path(name): Path<String>, upgrade: W
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let mut terminate = signal(SignalKind::terminate())?;
     let rooms = AtOwner::new("rooms", KeyFrom::path_segment(2));
     let node = Builder::from_env()?.http_service(&rooms).start().await?;
     let router = Router::new().route("/rooms/{name}", get(listen).post(say)).with_state(Rooms::default());
@@ -47,7 +45,5 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
 
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
     println!("http://{} gossip {}", listener.local_addr()?, node.gossip_address());
-    axum::serve(listener, app).with_graceful_shutdown(async move { _ = terminate.recv().await }).await?;
-    node.leave(Duration::from_secs(10)).await; // closes the WebSockets with 1012: "connect again"
-    Ok(())
+    Ok(swimring::serve(listener, app, &node).await?) // a signal closes the WebSockets with 1012: "connect again"
 }

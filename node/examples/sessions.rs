@@ -19,7 +19,6 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use serde::{Deserialize, Serialize};
 use swimring::{Builder, Map, MapError};
-use tokio::signal::unix::{SignalKind, signal};
 
 #[derive(Clone, Serialize, Deserialize)]
 struct Session {
@@ -86,19 +85,6 @@ async fn main() -> anyhow::Result<()> {
         .with_state(sessions);
     let listener = tokio::net::TcpListener::bind(http).await?;
     println!("http://{} gossip {}", listener.local_addr()?, node.gossip_address());
-    let mut terminated = signal(SignalKind::terminate())?;
-    let is_over = {
-        let node = node.clone();
-        async move {
-            tokio::select! {
-                _ = tokio::signal::ctrl_c() => {}
-                _ = terminated.recv() => {}
-                lost = node.name_lost() => eprintln!("{lost}"),
-            }
-        }
-    };
-    axum::serve(listener, router).with_graceful_shutdown(is_over).await?;
-    // The other instances take the sessions over.
-    node.leave(Duration::from_secs(10)).await;
-    Ok(())
+    // After a signal, the other instances take the sessions over.
+    Ok(swimring::serve(listener, router, &node).await?)
 }

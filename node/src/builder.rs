@@ -66,6 +66,7 @@ pub struct Builder {
     /// `start` reports the first error.
     work: Vec<Result<RegisteredWork, InvalidWork>>,
     pub(crate) keys: Vec<crate::live::RegisteredKeys>,
+    pub(crate) node: crate::live::NodeSlot,
     /// The last service name that was invalid or taken. `start` reports it.
     invalid_service: Option<String>,
 }
@@ -400,6 +401,7 @@ impl Builder {
     /// # Errors
     /// If the identity or the token, an address, the state directory, a service, work or a setting is invalid or cannot be used.
     pub async fn start(mut self) -> Result<Swimring, StartError> {
+        self = self.with_alarms();
         if let Some(name) = self.invalid_service {
             return Err(StartError::Service(name));
         }
@@ -427,6 +429,7 @@ impl Builder {
                 values,
             }
         })?;
+        self.node.fill(&node);
         if let Some(follower) = follower {
             follower.start(&node);
         }
@@ -714,6 +717,7 @@ impl From<HostSettings> for Builder {
             admin: Default::default(),
             work: Vec::new(),
             keys: Vec::new(),
+            node: Default::default(),
             invalid_service: None,
         }
     }

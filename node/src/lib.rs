@@ -35,6 +35,7 @@
 //! | operate it like a standalone node | [`Builder::from_env`], and `Builder::admin` |
 //! | handle calls | [`handler`] and [`Request`], or [`typed`] for serde values |
 //! | call the owner of a key | [`CallRequest`], [`CallResponse`] |
+//! | run a virtual actor for each key | [`Live`], [`Builder::actors`] |
 //! | run a task or a job at one member | [`Builder::work`], [`Builder::every`] |
 //! | run HTTP requests at the owner of their key | the module `router` |
 //! | keep values in the cluster | [`MapOf`], [`Map`], [`Method`], [`Store`] |
@@ -90,7 +91,7 @@ mod work;
 pub use {
     self::builder::Builder,
     self::environment::InvalidEnvironment,
-    self::live::{Activation, Live, LiveClient, LiveError, Reply, Subscription},
+    self::live::{Activation, ActorResult, Live, LiveClient, LiveError, Reply, Subscription, Update, Watcher},
     self::modules::{arcs, certs, streaming, system, typed},
     self::node::Swimring,
     self::work::{InvalidSchedule, Schedule, Shard, Shards, TaskResult, Tick},
@@ -117,6 +118,10 @@ pub use {
     swimring_membership::{Event, Member, Name, NodeId, Preset, Settings},
     swimring_proto::view::View,
 };
+
+#[cfg(feature = "router")]
+#[doc(inline)]
+pub use self::router::serve;
 
 // Public and stable, but left out of the documentation because few programs need them.
 #[doc(hidden)]

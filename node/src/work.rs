@@ -1,10 +1,13 @@
 //! Owned work as applications describe it: shards, of which each runs at one member.
 
+use std::any::Any;
 use std::borrow::Cow;
+use std::error::Error;
 use std::fmt::{self, Debug, Display, Formatter};
 use std::sync::Arc;
 use std::time::Duration;
 
+use swimring_runtime::failures;
 use swimring_runtime::work::{Assignment, Runner, WorkSettings};
 use tokio_util::sync::CancellationToken;
 
@@ -91,6 +94,8 @@ impl Debug for Shard {
 }
 
 /// What the task of a shard or a job may return: `()`, or a `Result` whose error the node logs.
+///
+/// The log also has the causes of a boxed error, an `io::Error`, and an error that prints them with `{:#}`, as those of anyhow do.
 pub trait TaskResult {
     /// The text of the error, if there is one.
     ///
@@ -107,7 +112,23 @@ impl TaskResult for () {
 
 impl<E: Display> TaskResult for Result<(), E> {
     fn into_result(self) -> Result<(), String> {
-        self.map_err(|problem| problem.to_string())
+        self.map_err(|problem| format!("{problem:#}"))
+    }
+}
+
+/// Like [`TaskResult::into_result`], with the causes of the usual errors. The trait itself asks an error only for its text.
+pub(crate) fn outcome_of(result: impl TaskResult + 'static) -> Result<(), String> {
+    fn error_in<E: 'static>(result: &dyn Any) -> Option<&E> {
+        result.downcast_ref::<Result<(), E>>()?.as_ref().err()
+    }
+    if let Some(error) = error_in::<Box<dyn Error + Send + Sync>>(&result) {
+        Err(failures::with_causes(&**error))
+    } else if let Some(error) = error_in::<Box<dyn Error>>(&result) {
+        Err(failures::with_causes(&**error))
+    } else if let Some(error) = error_in::<std::io::Error>(&result) {
+        Err(failures::with_causes(error))
+    } else {
+        result.into_result()
     }
 }
 
@@ -127,7 +148,7 @@ impl RegisteredWork {
             Arc::new(move |assignment| {
                 let task = Arc::clone(&task);
                 let shard = Shard { assignment: assignment.clone(), node: node.clone() };
-                let running = async move { task(shard).await.into_result() };
+                let running = async move { outcome_of(task(shard).await) };
                 Box::pin(async move { assignment.enforce(running).await.unwrap_or(Ok(())) })
             })
         };

@@ -105,10 +105,5 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let routes =
         Router::new().route("/", get(Html(include_str!("page.html")))).route("/rooms/{room}/{seen}", get(join));
     println!("http://{}/", listener.local_addr()?);
-    tokio::select! {
-        served = axum::serve(listener, routes.with_state(rooms)) => served?,
-        interrupted = tokio::signal::ctrl_c() => interrupted?,
-    }
-    node.leave(Duration::from_secs(10)).await;
-    Ok(())
+    Ok(swimring::serve(listener, routes.with_state(rooms), &node).await?)
 }

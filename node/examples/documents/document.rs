@@ -1,4 +1,5 @@
 //! A document lives in the memory of one task. Its truth is in the database, which the task's fence guards.
+//! It saves once a second rather than for each keystroke, so a crash loses the edits of that second.
 
 use std::error::Error;
 use std::time::Duration;
@@ -7,7 +8,7 @@ use rusqlite::Connection;
 use serde::{Deserialize, Serialize};
 use swimring::{Activation, Live};
 
-pub(crate) const DOCUMENTS: Live<Command, Vec<Line>> = Live::new("documents").idle_after(Duration::from_secs(60));
+pub(crate) const DOCUMENTS: Live<Command, Vec<Line>, Line> = Live::new("documents").idle_after(Duration::from_secs(60));
 pub(crate) const SCHEMA: &str =
     "CREATE TABLE IF NOT EXISTS documents (name TEXT PRIMARY KEY, text TEXT, fence INTEGER)";
 const LOAD: &str =
@@ -34,7 +35,10 @@ pub(crate) trait Database {
     fn run<T>(&self, query: impl FnOnce(&Connection) -> T + Send) -> impl Future<Output = T> + Send;
 }
 
-pub(crate) async fn document(mut live: Activation<Command, Vec<Line>>, database: impl Database) -> Result<(), Failure> {
+pub(crate) async fn document(
+    mut live: Activation<Command, Vec<Line>, Line>,
+    database: impl Database,
+) -> Result<(), Failure> {
     let name = String::from_utf8(live.key().into())?;
     let fence = live.fence() as i64;
     let (text, highest): (String, i64) =
@@ -57,10 +61,10 @@ pub(crate) async fn document(mut live: Activation<Command, Vec<Line>>, database:
             next = live.next() => match next {
                 Some((Command::Read, reply)) => reply.send(&(0..lines.len()).map(|number| read(&lines, number)).collect()),
                 Some((Command::Write(line), reply)) => {
-                    let change = vec![write(&mut lines, line)];
+                    let change = write(&mut lines, line);
                     is_saved = false;
                     live.publish(&change);
-                    reply.send(&change);
+                    reply.send(&vec![change]);
                 }
                 None if is_saved => return Ok(()),
                 None => return save(&database, &name, fence, &lines).await, // the next owner waits for this

@@ -19,23 +19,20 @@ pub(crate) fn router(node: Swimring) -> Router {
 }
 
 async fn edit(node: &Swimring, name: &str, mut socket: WebSocket) -> Result<(), BoxError> {
-    let documents = node.live(DOCUMENTS);
+    let documents = node.actors(DOCUMENTS);
+    let mut updates = documents.watch(name, Command::Read);
     loop {
-        let (all, mut changes) = documents.subscribe(name, &Command::Read).await?;
-        socket.send(serde_json::json!({ "all": all }).to_string().into()).await?;
-        loop {
-            tokio::select! {
-                biased;
-                change = changes.next() => match change {
-                    Some(changed) => socket.send(serde_json::json!({ "changed": changed }).to_string().into()).await?,
-                    None => break,
-                },
-                message = socket.recv() => match message.transpose()? {
-                    Some(Message::Text(line)) => _ = documents.call(name, &Command::Write(serde_json::from_str(&line)?)).await?,
-                    Some(_) => {}
-                    None => return Ok(()),
-                },
-            }
+        tokio::select! {
+            biased;
+            update = updates.next() => match update {
+                Some(update) => socket.send(serde_json::to_string(&update?)?.into()).await?,
+                None => return Ok(()),
+            },
+            message = socket.recv() => match message.transpose()? {
+                Some(Message::Text(line)) => _ = documents.call(name, &Command::Write(serde_json::from_str(&line)?)).await?,
+                Some(_) => {}
+                None => return Ok(()),
+            },
         }
     }
 }

@@ -46,7 +46,7 @@ impl SlowDatabase {
         let database = Self { connection: Arc::new(connection.into()), random: Arc::new(sim.random().into()) };
         let shared = database.clone();
         let task = move |live| document(live, shared);
-        sim.start_for(plan, move |builder: Builder| builder.live(DOCUMENTS, task.clone()).start()).await;
+        sim.start_for(plan, move |builder: Builder| builder.actors(DOCUMENTS, task.clone()).start()).await;
         database
     }
 
@@ -59,7 +59,7 @@ impl SlowDatabase {
 /// `None` if the node that has sent it has ended.
 async fn append(sim: &Sim, name: &'static str, text: String) -> Option<Result<Vec<Line>, LiveError>> {
     let command = Command::Write(Line { number: usize::MAX, text });
-    sim.request(async move |node| node.live(DOCUMENTS).call(name, &command).await).await
+    sim.request(async move |node| node.actors(DOCUMENTS).call(name, &command).await).await
 }
 
 /// Plays a plan while two clients append to each document. Returns the acknowledged lines, and the failures.
@@ -152,12 +152,12 @@ fn a_socket_follows_its_document_to_the_next_owner() {
             hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(server), router).with_upgrades(),
         );
         let (mut socket, _) = tokio_tungstenite::client_async("ws://app.test/documents/a", client).await.unwrap();
+        assert_eq!(socket.next().await.unwrap().unwrap().to_string(), r#"{"snapshot":[]}"#);
         let line = r#"{"number":0,"text":"hello"}"#;
         socket.send(line.into()).await.unwrap();
         let mut next = async || socket.next().await.unwrap().unwrap().to_string();
-        assert_eq!(next().await, r#"{"all":[]}"#);
-        assert_eq!(next().await, format!(r#"{{"changed":[{line}]}}"#));
+        assert_eq!(next().await, format!(r#"{{"event":{line}}}"#));
         sim.leave(owner).await;
-        assert_eq!(next().await, format!(r#"{{"all":[{line}]}}"#));
+        assert_eq!(next().await, format!(r#"{{"snapshot":[{line}]}}"#));
     });
 }

@@ -128,6 +128,7 @@ impl Survey {
         found.extend(self.low_expectation());
         found.extend(self.short_memory());
         found.extend(self.stuck_work());
+        found.extend(self.refused_commands());
         found.extend(self.failing_work());
         found.extend(self.declined_work());
         found.extend(self.troubled_jobs());

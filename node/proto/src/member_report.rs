@@ -82,6 +82,8 @@ pub struct MemberReport {
     /// Its tasks for keys.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub live: Vec<LiveReport>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub live_troubles: Vec<ActorTrouble>,
     /// The effects of the values that it owns.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub effects: Vec<EffectReport>,
@@ -196,6 +198,48 @@ pub struct LiveReport {
     /// The tasks that have failed since the last minute without a failure, and why the last one did.
     pub failed: u64,
     pub last_failure: Option<String>,
+}
+
+/// What has gone wrong with the actors of one name, since the last minute without that.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ActorTrouble {
+    pub name: String,
+    pub kind: TroubleKind,
+    pub count: u64,
+    /// The reason of the last time.
+    pub last: String,
+}
+
+#[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum TroubleKind {
+    /// Since the last load that has succeeded.
+    FailedLoad,
+    /// A command, a reply or an event has another type.
+    Undecodable,
+    /// A command was refused, because its actor had too much to do.
+    Overload,
+    /// A command was refused, because its actor waited for its caller.
+    Cycle,
+    /// Of a later release.
+    #[default]
+    #[serde(other)]
+    Other,
+}
+
+impl TroubleKind {
+    /// For metrics.
+    pub fn label(self) -> &'static str {
+        match self {
+            Self::FailedLoad => "failed_load",
+            Self::Undecodable => "undecodable",
+            Self::Overload => "overload",
+            Self::Cycle => "cycle",
+            Self::Other => "other",
+        }
+    }
 }
 
 /// A member's part in one owned work.

@@ -24,7 +24,7 @@ const GRACE_MAX: Duration = Duration::from_secs(86_400);
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Default)]
 #[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
 pub struct Unfinished {
-    /// Calls that this node makes, and its tasks for keys that have not saved.
+    /// Calls that this node makes, and its actors that have failed or were dropped since it gave up its keys.
     pub own: usize,
     /// Calls of other members that run on this node.
     pub of_others: usize,

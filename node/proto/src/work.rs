@@ -7,6 +7,7 @@
 pub use self::fences::fence_at;
 pub use self::message::{Answer, Question, SERVICE};
 pub use self::plan::{owners_of_shards, shard_of};
+pub use self::task::Progress;
 pub use self::tenure::Liveness;
 pub use self::worker::{Command, Worker};
 
@@ -14,8 +15,10 @@ mod claim;
 mod confirmation;
 mod fences;
 pub mod keys;
+pub mod mailbox;
 mod message;
 mod plan;
+mod standing_back;
 mod task;
 mod tenure;
 #[cfg(test)]

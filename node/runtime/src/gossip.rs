@@ -26,7 +26,7 @@ use tokio::task::AbortHandle;
 use tokio::time::MissedTickBehavior;
 
 use self::driver_runtime::DriverRuntime;
-pub(crate) use self::eligibility::PublishedReason;
+pub(crate) use self::eligibility::{PublishedReason, lone_pause_max};
 pub use self::name_lost::NameLost;
 pub(crate) use self::news::address_list;
 pub(crate) use self::requests::ControlRequest;
@@ -150,8 +150,8 @@ pub(crate) struct GossipStart {
     pub(crate) relay: Arc<Relay>,
     /// `None` without the majority rule.
     pub(crate) majority: Option<Arc<MajorityState>>,
-    /// True in the development mode.
-    pub(crate) expects_breakpoints: bool,
+    /// See [`lone_pause_max`].
+    pub(crate) lone_pause_max: Duration,
 }
 
 /// Starts the gossip thread. It must be called within the runtime of the data plane.
@@ -213,7 +213,7 @@ pub(crate) fn start(start: GossipStart) -> io::Result<(Gossip, ToDial)> {
         dial_for_calls,
         relay: start.relay,
         majority: start.majority,
-        expects_breakpoints: start.expects_breakpoints,
+        lone_pause_max: start.lone_pause_max,
         followed: Followed::default(),
         watchdog,
         warned: HashMap::new(),
@@ -265,7 +265,7 @@ struct Driver {
     dial_for_calls: mpsc::Sender<(Peer, SocketAddr)>,
     relay: Arc<Relay>,
     majority: Option<Arc<MajorityState>>,
-    expects_breakpoints: bool,
+    lone_pause_max: Duration,
     followed: Followed,
     watchdog: Watchdog,
     /// The failures that were logged, by target. Cleared regularly.
@@ -482,6 +482,7 @@ impl Driver {
                 idle = false;
                 self.command(command);
             }
+            self.end_lone_lease(now);
             idle &= !self.transmit();
             idle &= !self.take_events();
             if idle {

@@ -19,6 +19,8 @@ pub mod calls;
 #[cfg(unix)]
 pub mod development;
 #[cfg(unix)]
+pub mod failures;
+#[cfg(unix)]
 mod gossip;
 #[expect(missing_docs, reason = "`swimring::Swimring` and `swimring::Builder` document its methods and settings")]
 #[cfg(unix)]

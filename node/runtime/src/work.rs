@@ -1,6 +1,7 @@
 //! Owned work: runs the tasks of the shards that belong to this node. `swimring_proto::work` decides which, and when.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -27,6 +28,7 @@ pub mod mailboxes;
 pub mod shards;
 #[doc(hidden)]
 pub mod times;
+pub mod troubles;
 
 /// How long the command of a job has between SIGTERM and SIGKILL.
 pub const LAST_CALL: Duration = Duration::from_secs(5);
@@ -147,6 +149,9 @@ pub struct Work {
     /// Cancelled a few seconds before `cut_off`.
     pub last_call: CancellationToken,
     live: Arc<Lock<Vec<Arc<KeyOwner>>>>,
+    pub troubles: Arc<troubles::Troubles>,
+    /// The actors that have failed or were dropped since the node began to give up its keys.
+    pub(crate) unsaved: Arc<AtomicUsize>,
 }
 
 impl Work {
@@ -163,6 +168,8 @@ impl Work {
                 jobs: Arc::default(),
                 last_call: token(),
                 live: Arc::default(),
+                troubles: Arc::default(),
+                unsaved: Arc::default(),
             },
             inputs,
         )
@@ -186,6 +193,10 @@ impl Work {
     pub async fn finish(&self) {
         self.leaving.cancel();
         self.finished.cancelled().await;
+    }
+
+    pub(crate) fn is_leaving(&self) -> bool {
+        self.leaving.is_cancelled()
     }
 
     /// Whether a node that leaves has no more tasks.

@@ -268,8 +268,7 @@ async fn leave(running: &RunningNode, args: &NodeArgs) -> Result<(), Failure> {
     if !servers.close(GRACE).await {
         tracing::warn!("some clients have not taken their answers in time");
     }
-    // Epochs count on the files of a node however it has ended, and its vote has to be handed over.
-    if is_handed_over || args.options.save.is_none() || store.follows_epochs() {
+    if is_handed_over || !store.is_missed_only_if_dead() {
         node.leave(GRACE).await;
     } else {
         // The other members then consider this node dead, and count on its files.

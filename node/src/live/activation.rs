@@ -1,57 +1,61 @@
-//! What a task holds: its commands, its fence and its subscribers.
+//! What a task holds: its commands, its fence, its alarm and its subscribers.
 
-use std::fmt::{self, Debug, Formatter};
+use std::fmt::{self, Debug, Display, Formatter};
 use std::marker::PhantomData;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use swimring_runtime::typed::{decode, encode};
-use swimring_runtime::work::keys::KeyInbox;
-use swimring_runtime::work::letters::{Letter, Verdict, enclose};
-use swimring_runtime::work::mailboxes::ShardInbox;
+use swimring_proto::work::mailbox::Next;
+use swimring_runtime::failures::shortened;
+use swimring_runtime::typed::format::Format;
+use swimring_runtime::work::letters::{Letter, Verdict};
 use tokio::sync::{mpsc, oneshot};
 
+use super::inbox::{Inbox, InboxOf};
+use super::{LiveError, alarms};
 use crate::{Shard, Swimring};
 
-pub(super) enum Inbox {
-    OfKey(KeyInbox),
-    OfShard(ShardInbox),
-}
-
-/// One key or shard, for as long as its task runs at this node.
-pub struct Activation<C, R> {
+/// One actor, for as long as its task runs at this node.
+pub struct Activation<C, R, E = R> {
     inbox: Inbox,
+    has_loaded: bool,
     node: Swimring,
-    subscribers: Vec<mpsc::Sender<Bytes>>,
-    types: PhantomData<fn(R) -> C>,
+    subscribers: Vec<Subscriber>,
+    types: PhantomData<fn(R, E) -> C>,
 }
 
-impl<C, R> Activation<C, R> {
+struct Subscriber {
+    events: mpsc::Sender<Bytes>,
+    format: Format,
+}
+
+impl<C, R, E> Activation<C, R, E> {
     pub(super) fn new(inbox: Inbox, node: Swimring) -> Self {
-        Self { inbox, node, subscribers: Vec::new(), types: PhantomData }
+        Self { inbox, has_loaded: false, node, subscribers: Vec::new(), types: PhantomData }
     }
 
     /// The key of the task. Empty for a shard: see [`Reply::key`].
     pub fn key(&self) -> &[u8] {
-        match &self.inbox {
-            Inbox::OfKey(inbox) => &inbox.key,
-            Inbox::OfShard(_) => &[],
+        match &self.inbox.of {
+            InboxOf::Key(inbox) => &inbox.key,
+            InboxOf::Shard(_) => &[],
         }
     }
 
     /// The shard of the task, if it was declared with [`Live::shards`](crate::Live::shards).
     pub fn shard(&self) -> Option<Shard> {
-        let Inbox::OfShard(inbox) = &self.inbox else { return None };
+        let InboxOf::Shard(inbox) = &self.inbox.of else { return None };
         Some(Shard { assignment: inbox.assignment.clone(), node: self.node.clone() })
     }
 
     /// A fencing token that no other task of this key or shard has, and that is higher than those of its earlier tasks. Store it when
     /// you load, and write only while the database still has it.
     pub fn fence(&self) -> u64 {
-        match &self.inbox {
-            Inbox::OfKey(inbox) => inbox.task.fence,
-            Inbox::OfShard(inbox) => inbox.assignment.fence,
+        match &self.inbox.of {
+            InboxOf::Key(inbox) => inbox.task.fence,
+            InboxOf::Shard(inbox) => inbox.assignment.fence,
         }
     }
 
@@ -59,63 +63,109 @@ impl<C, R> Activation<C, R> {
     pub fn node(&self) -> &Swimring {
         &self.node
     }
+
+    /// The time of day at this node, which alarms follow. In the test kit, it is virtual.
+    pub fn time_of_day(&self) -> SystemTime {
+        UNIX_EPOCH + self.node.host.clock().time_of_day()
+    }
+
+    /// Sets the key's alarm, which replaces an earlier one. It needs [`Live::alarms`](crate::Live::alarms).
+    ///
+    /// The actor gets `command` from [`next`](Self::next) at `due` or later, at whichever node owns the key then, and is started
+    /// for it if necessary. The command is repeated until the actor has replied. It can arrive twice, and just after it was
+    /// replaced, so let it check what is due.
+    ///
+    /// # Errors
+    /// If the store has not confirmed the alarm. Also for a shard, whose keys have the alarms:
+    /// see [`LiveClient::set_alarm`](crate::LiveClient::set_alarm).
+    pub async fn set_alarm(&self, due: SystemTime, command: &C) -> Result<(), LiveError>
+    where
+        C: Serialize,
+    {
+        alarms::set(&self.node, &self.inbox.declared, self.key_of_alarm()?, due, command).await
+    }
+
+    /// Removes the key's alarm, if it has one.
+    ///
+    /// # Errors
+    /// See [`set_alarm`](Self::set_alarm).
+    pub async fn cancel_alarm(&self) -> Result<(), LiveError> {
+        alarms::cancel(&self.node, &self.inbox.declared, self.key_of_alarm()?).await
+    }
+
+    fn key_of_alarm(&self) -> Result<&[u8], LiveError> {
+        match &self.inbox.of {
+            InboxOf::Key(inbox) => Ok(&inbox.key),
+            InboxOf::Shard(_) => {
+                Err(LiveError::Invalid("a shard has no alarm: use `LiveClient::set_alarm` with a key".into()))
+            }
+        }
+    }
 }
 
-impl<C: DeserializeOwned, R: Serialize> Activation<C, R> {
+impl<C: DeserializeOwned, R: Serialize, E> Activation<C, R, E> {
     /// Waits for the next command. `None`: the task has to save and end, because its key moves or is idle, or the node leaves.
     ///
     /// It is safe in `select!`: no command is lost if another branch wins.
     pub async fn next(&mut self) -> Option<(C, Reply<R>)> {
+        if !std::mem::replace(&mut self.has_loaded, true) {
+            self.node.host.work().troubles.note_loaded(self.inbox.declared.name);
+            self.inbox.note_loaded().await;
+        }
         loop {
-            let letter = match &mut self.inbox {
-                Inbox::OfKey(inbox) => inbox.next().await?,
-                Inbox::OfShard(inbox) => inbox.next().await?,
-            };
-            if letter.is_stale() {
-                continue;
-            }
-            match decode(&letter.body) {
-                Some(command) => return Some((command, self.accept(letter))),
-                None => letter.refuse(&Verdict::UnknownCommand),
+            match self.inbox.next().await? {
+                Next::InTime(letter) if letter.ticket.redeem() => match letter.format.decode(&letter.body) {
+                    Ok(command) => return Some((command, self.accept(letter))),
+                    Err(why) => letter.refuse(Verdict::Undecodable(shortened(&why))),
+                },
+                Next::InTime(letter) | Next::Late(letter) => letter.refuse(Verdict::Busy),
             }
         }
     }
 
     fn accept(&mut self, letter: Letter) -> Reply<R> {
-        if let Some(subscriber) = letter.subscriber {
+        if let Some(events) = letter.subscriber {
             if self.subscribers.len() == self.subscribers.capacity() {
-                self.subscribers.retain(|earlier| !earlier.is_closed());
+                self.subscribers.retain(|earlier| !earlier.events.is_closed());
             }
-            self.subscribers.push(subscriber);
+            self.subscribers.push(Subscriber { events, format: letter.format });
         }
-        Reply { key: letter.key, sender: Some(letter.reply), value: PhantomData }
+        Reply { key: letter.key, format: letter.format, sender: Some(letter.reply), value: PhantomData }
     }
 
-    /// Sends an event to all [subscribers](crate::LiveClient::subscribe), without waiting. A subscription that is 1,024 events behind ends.
+    /// Sends an event to all [watchers](crate::LiveClient::watch), without waiting. One that is 1,024 events behind gets a new snapshot instead.
     ///
     /// # Panics
-    /// If bincode cannot encode the event, as with `#[serde(flatten)]`.
-    pub fn publish(&mut self, event: &R) {
-        if !self.subscribers.is_empty() {
-            let event = Bytes::from(encode(event).expect("bincode can encode the events of a task"));
-            self.subscribers.retain(|subscriber| subscriber.try_send(event.clone()).is_ok());
+    /// If the event cannot be encoded, as with `#[serde(flatten)]` for a subscriber that runs 0.1.4.
+    pub fn publish(&mut self, event: &E)
+    where
+        E: Serialize,
+    {
+        for format in [Format::Named, Format::Positional] {
+            if self.subscribers.iter().any(|subscriber| subscriber.format == format) {
+                let event = Bytes::from(format.encode(event).expect("the events of an actor can be encoded"));
+                self.subscribers.retain(|subscriber| {
+                    subscriber.format != format || subscriber.events.try_send(event.clone()).is_ok()
+                });
+            }
         }
     }
 }
 
 /// Leaves out the key, which may be a secret.
-impl<C, R> Debug for Activation<C, R> {
+impl<C, R, E> Debug for Activation<C, R, E> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         write!(f, "Activation(fence {})", self.fence())
     }
 }
 
 /// The caller of one command. A task may keep it, for example until its next save. If it is dropped, the caller gets
-/// [`LiveError::Unanswered`](crate::LiveError::Unanswered).
+/// [`LiveError::Unanswered`].
 #[must_use = "the caller waits for a reply"]
 pub struct Reply<R> {
     key: Bytes,
-    sender: Option<oneshot::Sender<Bytes>>,
+    format: Format,
+    sender: Option<oneshot::Sender<Result<Vec<u8>, Verdict>>>,
     value: PhantomData<fn(R)>,
 }
 
@@ -128,24 +178,35 @@ impl<R> Reply<R> {
     /// Replies to the caller, if it still waits.
     ///
     /// # Panics
-    /// If bincode cannot encode the value, as with `#[serde(flatten)]`.
+    /// If the value cannot be encoded, as with `#[serde(flatten)]` for a caller that runs 0.1.4.
     pub fn send(mut self, value: &R)
     where
         R: Serialize,
     {
-        self.finish(&Verdict::Replied, &encode(value).expect("bincode can encode the replies of a task"));
+        self.finish(Ok(self.format.encode(value).expect("the replies of an actor can be encoded")));
     }
 
-    fn finish(&mut self, verdict: &Verdict, body: &[u8]) {
+    /// Returns a command that has had no effect, for example because the database has refused the task's fencing token. The caller
+    /// sends it again until its timeout, so end the task: the next one gets the command.
+    pub fn not_executed(mut self) {
+        self.finish(Err(Verdict::Moved));
+    }
+
+    /// Ends a command that has had no effect. The caller gets [`LiveError::Refused`] with this reason.
+    pub fn refuse(mut self, reason: impl Display) {
+        self.finish(Err(Verdict::Refused(shortened(&reason.to_string()))));
+    }
+
+    fn finish(&mut self, response: Result<Vec<u8>, Verdict>) {
         if let Some(sender) = self.sender.take() {
-            _ = sender.send(enclose(verdict, body));
+            _ = sender.send(response);
         }
     }
 }
 
 impl<R> Drop for Reply<R> {
     fn drop(&mut self) {
-        self.finish(&Verdict::Unanswered, &[]);
+        self.finish(Err(Verdict::Unanswered));
     }
 }
 

@@ -1,121 +1,191 @@
-//! Registers the tasks of a [`Live`], and the services that put commands into their mailboxes.
+//! The services that put commands into mailboxes. They take a command back if its actor would never reach it in time.
 
+use std::future::pending;
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::FutureExt;
-use serde::Serialize;
-use serde::de::DeserializeOwned;
+use swimring_membership::{Instant, codec};
+use swimring_proto::member_report::TroubleKind;
+use swimring_proto::work::mailbox::{ActorId, Subject};
 use swimring_runtime::calls::long_streams::StreamService;
 use swimring_runtime::service::Entry;
+use swimring_runtime::typed::format::Format;
 use swimring_runtime::work::keys::KeyOwner;
-use swimring_runtime::work::letters::{Letter, Verdict, enclose, open};
+use swimring_runtime::work::letters::{Envelope, Letter, RequestHead, Ticket, Verdict, enclose, open};
 use swimring_runtime::work::mailboxes::ShardMailboxes;
+use swimring_runtime::work::shards::ShardId;
 use tokio::sync::{mpsc, oneshot};
 
-use super::activation::Inbox;
+use super::cycles::wait_for_cycle;
 use super::frames::{self, FrameWriter};
-use super::{Activation, Live};
-use crate::{Builder, LongStream, Request, Shard, Shards, Swimring, TaskResult, handler};
+use super::{Declaration, NodeSlot, service_of};
+use crate::{Builder, CALL_TIMEOUT_MAX, LongStream, Request, Swimring, handler};
 
 /// How many events a subscriber may be behind.
 const EVENTS_MAX: usize = 1_024;
+/// One part in so many of a timeout is left for the response to travel.
+const RESERVED_PART: u32 = 10;
 
-/// Starts to run the tasks for keys, once the node has started.
-pub(crate) type RegisteredKeys = Box<dyn FnOnce(Swimring) + Send + Sync>;
-
-#[derive(Clone)]
-enum Mailboxes {
+pub(super) enum Mailboxes {
     OfKeys(Arc<KeyOwner>),
     OfShards(Arc<ShardMailboxes>),
 }
 
-/// # State in memory
-impl Builder {
-    /// Runs one task for each key, at the key's owner among the members that register it. [`Swimring::live`] sends it commands.
-    ///
-    /// The task loads its state, handles commands until [`Activation::next`] returns `None`, and saves. The key's next task starts only
-    /// after this one has ended, or its node counts as dead. [`Swimring::leave`] waits for it too.
-    pub fn live<C, R, F>(
-        mut self,
-        live: Live<C, R>,
-        task: impl FnOnce(Activation<C, R>) -> F + Clone + Send + Sync + 'static,
-    ) -> Self
-    where
-        C: DeserializeOwned + 'static,
-        R: Serialize + 'static,
-        F: Future<Output: TaskResult> + Send + 'static,
-    {
-        if let Err(invalid) = live.check() {
-            return self.add_work(Err(invalid));
-        }
-        let service = live.service();
-        if let Some(count) = live.shards {
-            let mailboxes = Arc::<ShardMailboxes>::default();
-            let serving = self.serve_mailboxes(&service, Mailboxes::OfShards(Arc::clone(&mailboxes)));
-            return serving.work(
-                Shards::new(live.name, count).stop_within(live.limits.stop_within),
-                move |shard: Shard| {
-                    let inbox = mailboxes.open(shard.assignment, live.limits.mailbox);
-                    task.clone()(Activation::new(Inbox::OfShard(inbox), shard.node))
-                },
-            );
-        }
-        let owner = KeyOwner::new(live.name, &service, live.limits);
-        self = self.serve_mailboxes(&service, Mailboxes::OfKeys(Arc::clone(&owner)));
-        self.host.services.insert(owner.handover_name().into(), owner.handover_service());
-        self.host.has_key_tasks = true;
-        self.keys.push(Box::new(move |node| {
-            let host = node.host.clone();
-            let runner = move |inbox| {
-                let task = task.clone();
-                let activation = Activation::new(Inbox::OfKey(inbox), node.clone());
-                // The application's code runs only inside its own task, where a panic ends nothing else.
-                futures_util::future::lazy(|_| task(activation)).flatten().map(TaskResult::into_result).boxed()
-            };
-            owner.start(&host, Arc::new(runner));
-        }));
-        self
-    }
+/// Serves the actors of one name.
+struct Server {
+    declared: Declaration,
+    mailboxes: Mailboxes,
+    node: NodeSlot,
+}
 
-    fn serve_mailboxes(self, service: &str, mailboxes: Mailboxes) -> Self {
-        let of_streams = mailboxes.clone();
-        let streams = StreamService::new(true, move |stream| of_streams.clone().serve_subscription(stream));
-        let calls = handler(move |request: Request| mailboxes.post(request.key, request.body, None).map(Ok));
-        self.add(service, Entry::new(calls).quick().everywhere()).add_stream_service(service, streams)
+/// A command that has arrived.
+struct Incoming {
+    key: Bytes,
+    envelope: Envelope,
+    body: Bytes,
+    subscriber: Option<mpsc::Sender<Bytes>>,
+}
+
+/// The encoded reply, or why there is none.
+type Response = Result<Vec<u8>, Verdict>;
+
+impl Builder {
+    pub(super) fn serve_mailboxes(self, declared: Declaration, mailboxes: Mailboxes) -> Self {
+        let server = Arc::new(Server { declared, mailboxes, node: self.node.clone() });
+        let of_streams = Arc::clone(&server);
+        let streams = StreamService::new(true, move |stream| Arc::clone(&of_streams).serve_subscription(stream));
+        let calls = handler(move |request: Request| {
+            let server = Arc::clone(&server);
+            let timeout = request.timeout();
+            let Request { key, body, .. } = request;
+            async move { Ok(server.respond(key, body, timeout, None).await) }
+        });
+        let service = service_of(declared.name);
+        self.add(&service, Entry::new(calls).quick().everywhere()).add_stream_service(&service, streams)
     }
 }
 
-impl Mailboxes {
-    /// Returns the response to a command.
-    fn post(
+impl Server {
+    async fn respond(
         &self,
         key: Bytes,
         request: Bytes,
+        timeout: Duration,
         subscriber: Option<mpsc::Sender<Bytes>>,
-    ) -> impl Future<Output = Bytes> + use<> {
-        let (reply, response) = oneshot::channel();
-        let letter = |body| Letter { key, body, reply, subscriber };
-        let delivered = match (self, open(request)) {
-            (Self::OfKeys(owner), Some((None, body))) => owner.deliver(letter(body)),
-            (Self::OfShards(mailboxes), Some((Some(shard), body))) => mailboxes.deliver(shard, letter(body)),
-            _ => Err(Verdict::UnknownCommand),
+    ) -> Bytes {
+        let Some(node) = self.node.get() else { return enclose(&Verdict::Moved, &[]) };
+        let Some((head, body)) = open(request) else { return enclose(&Verdict::UnknownCommand, &[]) };
+        let is_of_0_1_4 = matches!(head, RequestHead::ForKey | RequestHead::ForShard(_));
+        let plain = |shard| Envelope { shard, format: Format::Positional, timeout, sender: None, not_before: None };
+        let envelope = match head {
+            RequestHead::ForKey => plain(None),
+            RequestHead::ForShard(shard) => plain(Some(shard)),
+            RequestHead::Command(envelope) => Envelope { timeout: timeout.min(envelope.timeout), ..envelope },
+            RequestHead::Blockers(shard) => return enclose(&Verdict::Replied, &self.encode_blockers(&key, shard)),
         };
-        // A letter that was not delivered is dropped too.
-        response.map(|response| response.unwrap_or_else(|_| enclose(&delivered.err().unwrap_or(Verdict::Moved), &[])))
+        match self.post(&node, Incoming { key: key.clone(), envelope, body, subscriber }).await {
+            Ok(reply) => enclose(&Verdict::Replied, &reply),
+            Err(verdict) => {
+                self.note_refusal(&node, &key, &verdict);
+                enclose(&if is_of_0_1_4 { verdict.for_0_1_4() } else { verdict }, &[])
+            }
+        }
     }
 
-    async fn serve_subscription(self, stream: LongStream) {
+    async fn post(&self, node: &Swimring, incoming: Incoming) -> Response {
+        let Incoming { key, envelope, body, subscriber } = incoming;
+        let clock = node.host.clock();
+        // An alarm may come from a node whose clock is ahead.
+        if envelope.not_before.is_some_and(|due| clock.time_of_day() < due) {
+            return Err(Verdict::Moved);
+        }
+        let now = clock.now();
+        let reply_by = now + (envelope.timeout - envelope.timeout / RESERVED_PART);
+        let ticket = Ticket::default();
+        let (reply, mut response) = oneshot::channel();
+        let letter = Letter {
+            key: key.clone(),
+            body,
+            format: envelope.format,
+            deadline: now + envelope.timeout,
+            reply_by,
+            is_from_actor: envelope.sender.is_some(),
+            ticket: ticket.clone(),
+            reply,
+            subscriber,
+        };
+        self.deliver(now, envelope.shard, letter)?;
+        let response = tokio::select! {
+            biased;
+            response = &mut response => response,
+            verdict = node.host.calls().within(self.give_up(node, &key, &envelope, reply_by)) => {
+                if ticket.redeem() { Ok(Err(verdict)) } else { response.await }
+            }
+        };
+        response.unwrap_or(Err(Verdict::Moved))
+    }
+
+    fn deliver(&self, now: Instant, shard: Option<ShardId>, letter: Letter) -> Result<(), Verdict> {
+        match (&self.mailboxes, shard) {
+            (Mailboxes::OfKeys(owner), None) => owner.deliver(letter),
+            (Mailboxes::OfShards(mailboxes), Some(shard)) => {
+                mailboxes.find(shard).ok_or(Verdict::Moved)?.deliver(now, letter, &self.declared.limits)
+            }
+            _ => Err(Verdict::Undecodable("only one of caller and owner has declared `Live::shards`".into())),
+        }
+    }
+
+    /// Waits until a command should no longer wait for its actor.
+    async fn give_up(&self, node: &Swimring, key: &[u8], envelope: &Envelope, reply_by: Instant) -> Verdict {
+        let cycle = async {
+            let Some(sender) = &envelope.sender else { return pending().await };
+            let subject = envelope.shard.map_or_else(|| Subject::Key(key.into()), |shard| Subject::Shard(shard.number));
+            Box::pin(wait_for_cycle(node, sender, &ActorId { name: self.declared.name.into(), subject })).await
+        };
+        tokio::select! {
+            biased;
+            () = node.host.clock().wait_until(reply_by) => Verdict::Busy,
+            names = cycle => Verdict::Cycle(names),
+        }
+    }
+
+    fn encode_blockers(&self, key: &Bytes, shard: Option<ShardId>) -> Vec<u8> {
+        let blockers = match &self.mailboxes {
+            Mailboxes::OfKeys(owner) => owner.blockers(key),
+            Mailboxes::OfShards(mailboxes) => {
+                let inbox = shard.and_then(|shard| mailboxes.find(shard));
+                inbox.map(|inbox| inbox.with_mailbox(|mailbox| mailbox.blockers().to_vec())).unwrap_or_default()
+            }
+        };
+        let mut body = Vec::new();
+        codec::encode(&blockers, &mut body);
+        body
+    }
+
+    fn note_refusal(&self, node: &Swimring, key: &[u8], verdict: &Verdict) {
+        let (kind, why) = match verdict {
+            Verdict::Undecodable(why) => (TroubleKind::Undecodable, format!("a command: {why}")),
+            Verdict::Busy | Verdict::MailboxFull => {
+                (TroubleKind::Overload, format!("key hash {:016x}", node.hash(key).0))
+            }
+            Verdict::Cycle(names) => (TroubleKind::Cycle, names.clone()),
+            _ => return,
+        };
+        node.note_trouble(self.declared.name, kind, &why);
+    }
+
+    async fn serve_subscription(self: Arc<Self>, stream: LongStream) {
         let key = stream.key.clone();
         let (mut reader, mut writer) = frames::split(stream);
         let Some(request) = reader.read().await else { return };
         let (subscriber, events) = mpsc::channel(EVENTS_MAX);
-        let response = self.post(key.clone(), request, Some(subscriber));
+        let response = self.respond(key.clone(), request, CALL_TIMEOUT_MAX, Some(subscriber));
         let in_use = async {
-            match &self {
-                Self::OfKeys(owner) => owner.keep_in_use(&key).await,
-                Self::OfShards(_) => std::future::pending().await,
+            match &self.mailboxes {
+                Mailboxes::OfKeys(owner) => owner.keep_in_use(&key).await,
+                Mailboxes::OfShards(_) => pending().await,
             }
         };
         tokio::select! {

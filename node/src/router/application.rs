@@ -86,8 +86,7 @@ pub(super) fn traced<F: Future>(
 
 /// The message of a handler's panic.
 pub(super) fn panic_message(panic: &(dyn Any + Send)) -> &str {
-    let formatted = panic.downcast_ref::<String>().map(String::as_str);
-    formatted.or_else(|| panic.downcast_ref().copied()).unwrap_or("the handler has panicked")
+    swimring_runtime::failures::panic_message(panic).unwrap_or("the handler has panicked")
 }
 
 /// Continues the panic of a handler at another node, so that the outer layers and the server see what they would see of a local one.

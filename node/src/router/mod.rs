@@ -12,7 +12,7 @@
 //! let rooms = AtOwner::new("rooms", KeyFrom::path_segment(2));
 //! let node = Builder::from_env()?.http_service(&rooms).start().await?;
 //! let listener = tokio::net::TcpListener::bind("0.0.0.0:8000").await?;
-//! axum::serve(listener, rooms.wrap(&node, router)).await?;
+//! swimring::serve(listener, rooms.wrap(&node, router), &node).await?;
 //! # Ok(())
 //! # }
 //! ```
@@ -37,6 +37,7 @@ use self::application::Application;
 pub use self::key_from::KeyFrom;
 pub use self::ownership::Owned;
 use self::ownership::{OnShards, Ownership};
+pub use self::server::{Serve, ServeError, serve};
 use crate::proxying::lasting_share;
 use crate::{Builder, LONG_STREAMS_MAX, Swimring};
 
@@ -49,6 +50,7 @@ mod key_from;
 mod ownership;
 mod past_rings;
 mod responses;
+mod server;
 mod serving;
 #[cfg(feature = "library-test-kit")]
 #[cfg(test)]
@@ -168,7 +170,10 @@ impl AtOwner {
         self.slot.filled.cancel();
 
         let held = Arc::clone(&wrapped);
+        let server_closing = node.host.calls().long_streams.server_closing.clone();
         node.host.calls().spawn(async move {
+            server_closing.cancelled().await;
+            held.closing.cancel();
             let _until_the_node_ends = held;
             pending().await
         });
@@ -180,7 +185,7 @@ impl AtOwner {
     }
 
     /// Ends the WebSockets, event streams and other endless responses of this node's clients, as if their keys had moved. That includes
-    /// later ones. Call it when the server begins to shut down: it would otherwise wait for event streams forever.
+    /// later ones. [`serve`] does that. Call it when another server begins to shut down, or that would wait for them forever.
     pub fn end_streams(&self) {
         self.closing.cancel();
     }

@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::last_runs::LastRun;
 use super::schedule::millis;
-use super::{RegisteredWork, Schedule, TaskResult};
+use super::{RegisteredWork, Schedule, TaskResult, outcome_of};
 use crate::Swimring;
 
 /// A run that has begun may finish, however long it takes: the next owner could only begin it again.
@@ -90,8 +90,9 @@ impl RegisteredWork {
             periodic.runner(node.clone(), move |assignment, due| {
                 let job = Arc::clone(&job);
                 let tick = Tick { due: due.time, fence: assignment.fence, node: node.clone() };
-                let running = AssertUnwindSafe(async move { job(tick).await.into_result() }).catch_unwind();
-                let running = running.map(|result| result.unwrap_or_else(|_| Err("it has panicked".into())));
+                let running = AssertUnwindSafe(async move { outcome_of(job(tick).await) }).catch_unwind();
+                let running = running
+                    .map(|result| result.unwrap_or_else(|panic| Err(swimring_runtime::failures::of_panic(panic))));
                 async move { due.timed_out.run_until_cancelled(assignment.enforce(running)).await? }
             })
         };

@@ -7,12 +7,16 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use swimring::test_kit::Sim;
-use swimring::{Activation, Builder, CallRequest, Live, LiveError, StreamRequest};
+use swimring::{Activation, Builder, CallRequest, Live, LiveError, StreamRequest, Update};
 use swimring_runtime::lock::Lock;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{sleep, timeout};
 
 use crate::key_of;
+
+mod alarms;
+mod changed_types;
+mod troubles;
 
 const SECOND: Duration = Duration::from_secs(1);
 const TASKS: Live<Command, u64> = Live::new("tasks");
@@ -150,6 +154,42 @@ fn a_subscriber_keeps_its_task_and_gets_its_events_until_it_ends() {
         assert_eq!(call(&sim, 1, "a", Command::Panic).await, Err(LiveError::Unanswered));
         for expected in [Some(1), Some(2), None, None] {
             assert_eq!(subscription.next().await, expected);
+        }
+    });
+}
+
+#[test]
+fn a_watcher_follows_its_key_through_a_leave_and_a_crash_until_its_own_node_leaves() {
+    crate::seeds([0]).run(async |sim| {
+        Events::start(&sim, 3, TASKS).await;
+        let gateway = sim.start(1, Builder::services_only).await.remove(0);
+        let mut watcher = gateway.actors(TASKS).watch("a", Command::Ping);
+        for round in 0..3 {
+            let snapshot = timeout(5 * SECOND, watcher.next()).await.unwrap();
+            let fence = call(&sim, 3, "a", Command::Publish(round)).await.unwrap();
+            assert_eq!(snapshot, Some(Ok(Update::Snapshot(fence))));
+            assert_eq!(watcher.next().await, Some(Ok(Update::Event(round))));
+            match round {
+                0 => sim.leave(sim.owner("a")).await,
+                1 => sim.kill(sim.owner("a")).await,
+                _ => sim.leave(3).await,
+            }
+        }
+        assert_eq!(watcher.next().await, None);
+    });
+}
+
+#[test]
+fn the_only_member_keeps_its_tasks_through_a_short_pause() {
+    crate::seeds([0]).run(async |sim| {
+        Events::start(&sim, 1, TASKS).await;
+        let first = call(&sim, 0, "a", Command::Ping).await.unwrap();
+        for (seconds, is_kept) in [(10, true), (20, false)] {
+            sim.pause(0);
+            sleep(seconds * SECOND).await;
+            sim.resume(0);
+            sleep(SECOND).await;
+            assert_eq!(call(&sim, 0, "a", Command::Ping).await.unwrap() == first, is_kept);
         }
     });
 }

@@ -300,6 +300,13 @@ impl Store {
         self.with(Replica::follows_epochs) == Some(true)
     }
 
+    /// Whether other members count on this store's files only if its node dies, and not if it leaves. Epochs count on them
+    /// however it has ended.
+    #[doc(hidden)]
+    pub fn is_missed_only_if_dead(&self) -> bool {
+        self.saves() && !self.follows_epochs()
+    }
+
     pub(crate) fn obeys_majority(&self) -> bool {
         self.majority().is_some()
     }

@@ -1,14 +1,61 @@
-//! Tasks for keys that do not stop, do not start, or fail.
+//! Actors that do not stop, do not start, fail, or refuse commands.
 
 use super::work::HANDOVER_MAX_S;
 use super::{Problem, Severity, Survey, duration, names, problem};
-use crate::member_report::LiveReport;
+use crate::member_report::{ActorTrouble, LiveReport, MemberReport, TroubleKind};
 
 impl Survey {
     pub(super) fn troubled_tasks(&self) -> Vec<Problem> {
         let of_members = self.reports().flat_map(|(member, report)| report.live.iter().map(move |live| (member, live)));
         of_members.flat_map(|(member, live)| problems_of(member, live)).collect()
     }
+
+    pub(super) fn refused_commands(&self) -> Vec<Problem> {
+        let mut found = Vec::new();
+        for (member, report) in self.reports() {
+            found.extend(report.live_troubles.iter().filter_map(|trouble| describe(member, report, trouble)));
+        }
+        found
+    }
+}
+
+fn describe(member: &str, report: &MemberReport, trouble: &ActorTrouble) -> Option<Problem> {
+    let ActorTrouble { name, kind, count, last } = trouble;
+    let plural = if *count == 1 { "" } else { "s" };
+    let (kind, text, advice) = match kind {
+        TroubleKind::FailedLoad if !has_healthy_task(report, name) => (
+            "live_not_loading",
+            format!("all loads of {name} fail at {member}"),
+            format!("check its settings and its database before you restart another member. The last failure: {last}"),
+        ),
+        TroubleKind::Undecodable => (
+            "live_undecodable",
+            format!("{member} could not decode {count} message{plural} of {name}"),
+            format!(
+                "give new fields a default, and send a new variant only once all members know it. The last one: {last}"
+            ),
+        ),
+        TroubleKind::Overload => (
+            "live_overloaded",
+            format!("{member} has refused {count} command{plural} for busy actors of {name}"),
+            format!(
+                "an actor runs one command at a time. Make them quicker, or save several together. The last one: {last}"
+            ),
+        ),
+        TroubleKind::Cycle => (
+            "live_cycle",
+            format!("{member} has refused {count} command{plural} of {name} to end a cycle of calls"),
+            format!("let actors call in one direction, or reply before they call back. The last cycle: {last}"),
+        ),
+        TroubleKind::FailedLoad | TroubleKind::Other => return None,
+    };
+    Some(problem(Severity::Warning, kind, [member], text, &advice))
+}
+
+/// If so, the loads that fail are those of single keys or shards.
+fn has_healthy_task(report: &MemberReport, name: &str) -> bool {
+    report.live.iter().any(|live| live.name == name && live.running > 0)
+        || report.work.iter().any(|work| work.name == name && work.running.len() > work.failing.len())
 }
 
 fn problems_of(member: &str, live: &LiveReport) -> Vec<Problem> {

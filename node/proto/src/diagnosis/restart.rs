@@ -54,7 +54,7 @@ impl Survey {
 fn blocks_restart(problem: &Problem) -> bool {
     match &*problem.kind {
         // After a restart, a member has to connect to the others again, and its application has to start.
-        "path_broken" | "app_ill" => true,
+        "path_broken" | "app_ill" | "live_not_loading" => true,
         // These are among the reasons already, in other words.
         "missing" | "silent" => false,
         _ => problem.severity == Severity::Error,

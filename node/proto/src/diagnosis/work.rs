@@ -58,7 +58,7 @@ impl Survey {
                 "work_declined",
                 [member],
                 text,
-                "its log says why. It takes the work again when no other member does, or after a restart",
+                "its log says why. It tries several shards again after 10 s to 10 min, and a singleton when no other member takes it",
             )
         };
         self.work().filter(|(_, work)| work.stands_back).map(describe).collect()

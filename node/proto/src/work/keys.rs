@@ -16,8 +16,10 @@ use self::claim::Claim;
 pub use self::claim::{Answer, Question};
 use self::plan::Plan;
 use self::table::{Stage, Table};
+pub use self::turns::Ended;
 use super::confirmation::Confirmation;
 use super::fences::Fences;
+use super::mailbox::{ActorId, Mailbox, Next, Overload, Posted};
 use super::tenure::{Interruption, Liveness, Tenure};
 use super::worker::LISTED_FOR;
 use crate::member_report::LiveReport;
@@ -67,6 +69,7 @@ pub struct TaskLimits {
     pub at_once: usize,
     pub idle_after: Duration,
     pub load_within: Duration,
+    pub command_within: Duration,
     pub stop_within: Duration,
 }
 
@@ -88,6 +91,8 @@ pub enum Action {
 pub enum Abort {
     #[error("it has not asked for its first command within `Live::load_within`")]
     SlowLoad,
+    #[error("it has not asked for its next command within `Live::command_within`")]
+    Hung,
     #[error("it has not ended within `Live::stop_within`")]
     SlowStop,
     #[error("its node was paused, or has lost its majority")]
@@ -103,7 +108,9 @@ pub enum Delivery {
     /// It waits for a task. The driver has something to do.
     Queued,
     NotOwner,
-    MailboxFull,
+    /// The last owner leaves. A task that waits for a next one would be dropped before it has saved.
+    NoSuccessor,
+    Refused(Overload),
     TooManyTasks,
 }
 
@@ -129,7 +136,7 @@ pub struct KeyTasks<L> {
     actions: VecDeque<Action>,
 }
 
-impl<L> KeyTasks<L> {
+impl<L: Posted> KeyTasks<L> {
     /// The owners of `service` run the tasks.
     pub fn new(service: OfferId, limits: TaskLimits, view: Arc<View>) -> Self {
         Self {
@@ -212,11 +219,11 @@ impl<L> KeyTasks<L> {
             let is_own = self.may_run(&self.table.entries[slot].key);
             let stage = self.table.entries[slot].stage();
             if !is_own {
-                self.table.entries[slot].mailbox.clear();
+                drop(self.table.entries[slot].mailbox.take_letters());
                 self.moved.extend(stage.has_task().then_some(slot));
             }
             match stage {
-                Stage::Claimed | Stage::Free => self.claim_or_forget(now, slot),
+                Stage::Claimed | Stage::Free | Stage::Called => self.claim_or_forget(now, slot),
                 Stage::Aborted | Stage::Resting => {}
                 _ if interruption == Some(Interruption::Abort) => self.abort(now, slot, Abort::LeaseLost),
                 _ if is_own && interruption.is_none() => {}
@@ -233,33 +240,38 @@ impl<L> KeyTasks<L> {
             return self.table.remove(slot);
         }
         self.claim.want(&entry.key);
-        let stage = if self.claim.is_free(&entry.key) { Stage::Free } else { Stage::Claimed };
-        self.table.set_stage(slot, stage, now);
+        if self.claim.is_free(&entry.key) {
+            self.queue_to_load(now, slot);
+        } else {
+            self.table.set_stage(slot, Stage::Claimed, now);
+        }
     }
 
-    /// Puts a letter into the mailbox of its key. `is_stale` tells the letters whose senders no longer wait.
-    pub fn deliver(&mut self, now: Instant, key: &TaskKey, letter: L, is_stale: fn(&L) -> bool) -> Delivery {
+    /// Puts a letter into the mailbox of its key.
+    pub fn deliver(&mut self, now: Instant, key: &TaskKey, letter: L) -> Delivery {
         let found = self.table.find(key);
-        let is_running = found.is_some_and(|slot| self.table.entries[slot].stage() == Stage::Running);
-        if !is_running && !self.may_run(key) {
-            return Delivery::NotOwner;
+        if let Some(slot) = found {
+            self.abort_if_hung(now, slot);
+        }
+        let stage = found.map(|slot| self.table.entries[slot].stage());
+        let is_from_actor = letter.is_from_actor();
+        if stage != Some(Stage::Running) && !self.may_run(key) {
+            let is_in_vain = is_from_actor && self.is_withdrawn && !self.has_successor();
+            return if is_in_vain { Delivery::NoSuccessor } else { Delivery::NotOwner };
         }
         if found.is_none() && self.table.entries.len() >= self.limits.tasks {
             return Delivery::TooManyTasks;
         }
         let slot = found.unwrap_or_else(|| self.table.insert(now, key));
         let entry = &mut self.table.entries[slot];
-        while entry.mailbox.front().is_some_and(is_stale) {
-            entry.mailbox.pop_front();
+        if let Err(overload) = entry.mailbox.push(now, letter, self.limits.mailbox) {
+            debug_assert!(found.is_some(), "a new mailbox takes any letter");
+            return Delivery::Refused(overload);
         }
-        if entry.mailbox.len() >= self.limits.mailbox {
-            return Delivery::MailboxFull;
-        }
-        entry.mailbox.push_back(letter);
-        entry.busy_since.get_or_insert(now);
         entry.used_at = now;
-        match found {
-            Some(_) if is_running => return Delivery::Delivered(entry.waker.take()),
+        match stage {
+            Some(Stage::Running) => return Delivery::Delivered(entry.mailbox.take_waker()),
+            Some(Stage::Free) if is_from_actor => self.queue_to_load(now, slot),
             Some(_) => self.hurry(slot),
             None => self.claim_or_forget(now, slot),
         }
@@ -274,25 +286,33 @@ impl<L> KeyTasks<L> {
     }
 
     /// The next letter of a task that has loaded. `None`: the task has to save and end.
-    pub fn poll_letter(&mut self, now: Instant, task: TaskId, waker: &Waker) -> Poll<Option<L>> {
+    pub fn poll_letter(&mut self, now: Instant, task: TaskId, waker: &Waker) -> Poll<Option<Next<L>>> {
         let Some(entry) = self.table.entries.get_mut(task.slot).filter(|entry| entry.fence == task.fence) else {
             return Poll::Ready(None);
         };
+        if entry.mailbox.busy_since().is_some() {
+            entry.used_at = now;
+        }
         match entry.stage() {
-            Stage::Running if !entry.mailbox.is_empty() => {
-                entry.busy_since = Some(now);
-                Poll::Ready(entry.mailbox.pop_front())
-            }
+            Stage::Running => entry.mailbox.poll(now, waker).map(Some),
             // An aborted task must not begin to save.
-            Stage::Running | Stage::Closing | Stage::Aborted => {
-                if entry.busy_since.take().is_some() {
-                    entry.used_at = now;
-                }
-                entry.waker = Some(waker.clone());
+            Stage::Closing | Stage::Aborted => {
+                entry.mailbox.wait(waker);
                 Poll::Pending
             }
             _ => Poll::Ready(None),
         }
+    }
+
+    /// The mailbox of a task, until the next one starts.
+    pub fn mailbox(&mut self, task: TaskId) -> Option<&mut Mailbox<L>> {
+        let entry = self.table.entries.get_mut(task.slot).filter(|entry| entry.fence == task.fence)?;
+        Some(&mut entry.mailbox)
+    }
+
+    /// See [`Mailbox::blockers`].
+    pub fn blockers(&self, key: &TaskKey) -> &[ActorId] {
+        self.table.find(key).map_or(&[], |slot| self.table.entries[slot].mailbox.blockers())
     }
 
     /// Answers a member that wants to start tasks. `None`: not yet.
@@ -320,7 +340,7 @@ impl<L> KeyTasks<L> {
         for key in self.claim.handle_answer(peer, question, answer) {
             let slot = self.table.find(&key).expect("a claimed key has an entry");
             debug_assert_eq!(self.table.entries[slot].stage(), Stage::Claimed);
-            self.table.set_stage(slot, Stage::Free, now);
+            self.queue_to_load(now, slot);
         }
     }
 
@@ -340,10 +360,12 @@ impl<L> KeyTasks<L> {
         LiveReport {
             name: name.into(),
             running: count(Stage::Running),
-            stuck: running.filter(|entry| entry.busy_since.is_some_and(|since| since + STUCK_AFTER <= now)).count(),
-            waiting: count(Stage::Claimed) + count(Stage::Free),
+            stuck: running
+                .filter(|entry| entry.mailbox.busy_since().is_some_and(|since| since + STUCK_AFTER <= now))
+                .count(),
+            waiting: count(Stage::Claimed) + count(Stage::Free) + count(Stage::Called),
             waits_for: awaited.map(|member| member.record.profile().name.to_string()).collect(),
-            waited_s: longest(Stage::Claimed).max(longest(Stage::Free)).as_secs(),
+            waited_s: longest(Stage::Claimed).max(longest(Stage::Free)).max(longest(Stage::Called)).as_secs(),
             loading: count(Stage::Loading),
             stopping: count(Stage::Closing) + count(Stage::Saving),
             overdue: if longest(Stage::Aborted) >= OVERDUE_AFTER { count(Stage::Aborted) } else { 0 },

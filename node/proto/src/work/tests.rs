@@ -10,7 +10,7 @@ use swimring_membership::{
 };
 use swimring_ring::Placement;
 
-use super::{Answer, Command, Liveness, Question, Worker};
+use super::{Answer, Command, Liveness, Progress, Question, Worker};
 use crate::view::View;
 
 const NODES: usize = 4;
@@ -162,7 +162,7 @@ impl Cluster {
                 self.step(at);
                 let index = self.running.iter().position(|run| run.at == at && run.shard == shard).unwrap();
                 self.ended.push(self.running.swap_remove(index));
-                self.nodes[at].worker.as_mut().unwrap().handle_ended(now, shard);
+                self.nodes[at].worker.as_mut().unwrap().handle_ended(now, shard, Progress::Unknown);
                 self.step(at);
             }
         }

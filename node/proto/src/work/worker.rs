@@ -10,7 +10,8 @@ use super::confirmation::Confirmation;
 use super::fences::Fences;
 use super::message::{Answer, Question};
 use super::plan::Plan;
-use super::task::{HEALTHY_AFTER, State, Task};
+use super::standing_back::StandingBack;
+use super::task::{Progress, State, Task};
 use super::tenure::{Interruption, Liveness, Tenure};
 use crate::member_report::WorkReport;
 use crate::view::View;
@@ -21,11 +22,6 @@ pub(super) const LISTED_FOR: Duration = Duration::from_secs(2);
 /// `LISTED_FOR`, so a node that has just been cut off would otherwise take shards without anyone knowing of its offer.
 pub(super) const SPREADS_WITHIN: Duration = Duration::from_millis(300);
 pub(super) const MAJORITY_CHECK_EVERY: Duration = Duration::from_millis(100);
-
-/// A node whose tasks kept failing takes no shards for at least this long, so that other members get their turn.
-const STANDS_BACK_MIN: Duration = Duration::from_secs(10);
-/// It then takes its share of several shards again. A singleton stays where it works.
-const STANDS_BACK_MAX: Duration = Duration::from_secs(600);
 
 /// What the driver has to do.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -81,8 +77,7 @@ pub struct Worker {
     claim: Option<Claim>,
     /// Asks whether another member has run the singleton of this node while it counted as dead.
     audit: Option<Claim>,
-    /// When the node last began to stand back. Soon after that, one failure is enough to do so again.
-    stood_back_at: Option<Instant>,
+    standing_back: StandingBack,
     /// The fence of the task that has started last, or of the last audit since.
     own_fence: u64,
     /// Since when shards have been waiting, through all claims.
@@ -108,7 +103,7 @@ impl Worker {
             tasks: BTreeMap::new(),
             claim: None,
             audit: None,
-            stood_back_at: None,
+            standing_back: StandingBack::default(),
             own_fence: 0,
             waiting_since: None,
             commands: VecDeque::new(),
@@ -199,6 +194,7 @@ impl Worker {
         }
         let plan = self.plan.next(view, self.work)?;
         self.fence_of_earlier_plans = self.fences.highest;
+        self.standing_back.follow(&plan);
         Some(std::mem::replace(&mut self.plan, plan))
     }
 
@@ -206,7 +202,8 @@ impl Worker {
         let is_ready = || view.member(view.me().node).is_some_and(|own| own.record.phase() == Phase::Ready);
         match self.stage {
             Stage::Unlisted if is_ready() => self.stage = Stage::Listed { since: now, until: now + LISTED_FOR },
-            Stage::StandingBack { since } if self.has_stood_back_enough(now.since(since)) => {
+            Stage::StandingBack { .. } if self.stage_ends_at().is_some_and(|at| at <= now) => {
+                self.standing_back.end(now, &self.plan);
                 self.stage = Stage::Taking;
                 self.claim_anew(now);
             }
@@ -219,11 +216,11 @@ impl Worker {
         }
     }
 
-    fn has_stood_back_enough(&self, time: Duration) -> bool {
-        if self.plan.has_other_taker {
-            self.plan.shards > 1 && time >= STANDS_BACK_MAX
-        } else {
-            time >= STANDS_BACK_MIN
+    fn stage_ends_at(&self) -> Option<Instant> {
+        match self.stage {
+            Stage::Listed { until, .. } => Some(until),
+            Stage::StandingBack { since } => self.standing_back.period(&self.plan).map(|period| since + period),
+            _ => None,
         }
     }
 
@@ -367,13 +364,12 @@ impl Worker {
     }
 
     /// The task of a shard has ended. Returns whether it did so by itself, in which case it starts again later.
-    pub fn handle_ended(&mut self, now: Instant, shard: u32) -> bool {
+    pub fn handle_ended(&mut self, now: Instant, shard: u32, progress: Progress) -> bool {
         if let Some(task) = self.tasks.get_mut(&shard).filter(|task| task.state == State::Running) {
-            task.rest(now);
-            let is_relapse = self.stood_back_at.is_some_and(|at| now.since(at) < HEALTHY_AFTER);
-            let keeps_failing = |task: &Task| task.keeps_failing(now) || is_relapse && task.is_failing(now);
+            task.rest(now, progress);
+            let keeps_failing = |task: &Task| task.failures_in_a_row(now) >= self.standing_back.failures_max(now);
             if !self.plan.peers.is_empty() && self.tasks.values().all(keeps_failing) {
-                self.stood_back_at = Some(now);
+                self.standing_back.begin(now, progress);
                 self.stage = Stage::StandingBack { since: now };
                 self.stop_unwanted(now);
                 self.claim_anew(now);
@@ -392,10 +388,7 @@ impl Worker {
 
     /// When [`follow`](Self::follow) has to be called, even if nothing changes.
     pub fn poll_timeout(&self) -> Option<Instant> {
-        let of_stage = match self.stage {
-            Stage::Listed { until, .. } => Some(until),
-            _ => None,
-        };
+        let of_stage = self.stage_ends_at();
         let of_claim = self.claim.iter().chain(&self.audit).filter_map(Claim::poll_timeout);
         let of_confirmation = self.confirmation.poll_timeout();
         self.tasks.values().filter_map(Task::poll_timeout).chain(of_stage).chain(of_claim).chain(of_confirmation).min()

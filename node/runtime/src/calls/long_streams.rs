@@ -142,11 +142,19 @@ pub struct LongStreams {
     permits: StreamPermits,
     /// Cancelled when the node begins to leave.
     pub leaving: CancellationToken,
+    /// Cancelled before that, when the application's HTTP server accepts no more clients.
+    pub server_closing: CancellationToken,
 }
 
 impl LongStreams {
     pub(crate) fn new(services: BTreeMap<String, StreamService>, views: Published) -> Self {
-        Self { services, views, permits: StreamPermits::new(OF_NODE_MAX), leaving: CancellationToken::new() }
+        Self {
+            services,
+            views,
+            permits: StreamPermits::new(OF_NODE_MAX),
+            leaving: CancellationToken::new(),
+            server_closing: CancellationToken::new(),
+        }
     }
 
     pub(super) fn permits(&self) -> &StreamPermits {

@@ -12,8 +12,21 @@ use crate::liveness_lease::renew_after;
 use crate::lock::Lock;
 use crate::log_event;
 
-/// The liveness lease of a node that outlasts pauses. It covers a laptop that sleeps during a holiday.
+/// It covers a laptop that sleeps during a holiday. A new development node waits for a paused one.
 const BREAKPOINT_MAX: Duration = Duration::from_secs(30 * 86_400);
+/// Less than other nodes wait for a silent seed or a remembered member, before they begin without it.
+const LONE_PAUSE_MAX: Duration = Duration::from_secs(15);
+
+/// The longest pause that tasks outlast at the only member of a cluster, because no other one can take over.
+pub(crate) fn lone_pause_max(is_for_development: bool, has_actors: bool) -> Duration {
+    if is_for_development {
+        BREAKPOINT_MAX
+    } else if has_actors {
+        LONE_PAUSE_MAX
+    } else {
+        Duration::ZERO
+    }
+}
 
 /// Why the node is not ready. It changes before the view and the lease do.
 pub(crate) type PublishedReason = Arc<Lock<Option<Reason>>>;
@@ -36,15 +49,29 @@ impl Driver {
         self.is_view_outdated &= self.behind.load(Ordering::Acquire) > 0;
         self.control.report(now, Reason::Unconfirmed, self.is_view_outdated);
         self.publish_reason(now);
-        let pause_max = if self.outlasts_pauses() { BREAKPOINT_MAX } else { self.control.membership().stall_limit() };
-        let length = self.control.liveness_lease(now, pause_max);
+        let length = self.control.liveness_lease(now, self.pause_max());
         self.lease.renew(now, length);
         self.renew_at = now + renew_after(length);
     }
 
-    /// Whether this is the only node of a development cluster. No member can take over while it is paused, and a new
-    /// node waits for it, so its tasks may continue afterwards.
-    pub(super) fn outlasts_pauses(&self) -> bool {
-        self.expects_breakpoints && self.control.membership().roster().present_count() == 1
+    /// The lease of the only member has to end before a joiner learns that it is a member too.
+    pub(super) fn end_lone_lease(&mut self, now: Instant) {
+        if !self.lone_pause_max.is_zero() && self.lease.until() > now + self.pause_max() {
+            self.renew_lease(now);
+        }
+    }
+
+    pub(super) fn outlasts(&self, pause: Duration) -> bool {
+        pause < self.lone_pause_max && self.is_alone()
+    }
+
+    fn is_alone(&self) -> bool {
+        self.control.membership().roster().present_count() == 1
+    }
+
+    /// The longest pause after which no other member can have taken over.
+    fn pause_max(&self) -> Duration {
+        let stall_limit = self.control.membership().stall_limit();
+        if self.is_alone() { stall_limit.max(self.lone_pause_max) } else { stall_limit }
     }
 }

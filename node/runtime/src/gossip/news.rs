@@ -59,7 +59,7 @@ impl Driver {
                 );
                 self.warn_of_refusing_seeds();
             }
-            Event::Stalled { stall } if self.outlasts_pauses() => {
+            Event::Stalled { stall } if self.outlasts(*stall) => {
                 tracing::info!(stall_ms = stall.as_millis() as u64, "this process was paused, and continues")
             }
             Event::Stalled { stall } => {

@@ -1,10 +1,11 @@
 //! How a node gives up its keys and ends: cordoning, leaving gracefully, and closing at once. [`Shutdown`] decides the steps.
 
 use std::sync::MutexGuard;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::{OptionFuture, join4};
-use swimring_membership::Instant;
+use swimring_membership::{Instant, Phase};
 use swimring_proto::lingering::Others;
 use swimring_proto::shutdown::{POLL_EVERY, Shutdown, ShutdownStep, Unfinished};
 use tokio::sync::oneshot;
@@ -28,6 +29,7 @@ impl Host {
             log_event!(self.log(), INFO, event = "draining", "this node is cordoned: it gives up its keys");
         } else {
             log_event!(self.log(), INFO, event = "ready", "this node takes keys again");
+            self.work().unsaved.store(0, Ordering::Relaxed);
         }
         let (done, applied) = oneshot::channel();
         self.ask(ControlRequest::Cordon(cordoned, done)).await;
@@ -109,7 +111,16 @@ impl Host {
             );
         }
         self.close().await;
+        unsaved_tasks += work.unsaved.load(Ordering::Relaxed);
         Unfinished { own: cut_off.own + unsaved_tasks, ..cut_off }
+    }
+
+    /// An actor has failed or was dropped. If that belongs to the node's departure, [`leave`](Self::leave) reports it.
+    pub(crate) fn note_unsaved_task(&self) {
+        let is_draining = self.view().member(self.id()).is_some_and(|own| own.record.phase() == Phase::Draining);
+        if is_draining || self.work().is_leaving() {
+            self.work().unsaved.fetch_add(1, Ordering::Relaxed);
+        }
     }
 
     /// How many values this node has in memory only.

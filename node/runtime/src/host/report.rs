@@ -149,6 +149,7 @@ impl Host {
             memory: report.data.as_ref().and_then(|data| self.memory(data)),
             work: self.work().reports().await,
             live: self.work().live_reports(),
+            live_troubles: self.work().troubles.report(self.clock().now()),
             met_other_ca_ago_s: self.0.gossip.met_other_ca_at.lock().map(|at| self.clock().now().since(at).as_secs()),
             jobs: self.work().jobs.kept_reports(self),
             load: Some(self.load(&view)),

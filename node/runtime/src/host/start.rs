@@ -76,6 +76,8 @@ pub struct HostSettings {
     pub majority: Option<usize>,
     pub ends_linearizability: bool,
     pub has_key_tasks: bool,
+    /// For keys or for shards.
+    pub has_actors: bool,
     pub expected: usize,
     pub fence_above: u64,
 }
@@ -136,6 +138,7 @@ impl HostSettings {
             majority: None,
             ends_linearizability: false,
             has_key_tasks: false,
+            has_actors: false,
             expected: 1,
             fence_above: 0,
         }
@@ -428,7 +431,7 @@ impl Prepared {
             placement: settings.placement,
             relay: Arc::clone(&relay),
             majority: majority.clone(),
-            expects_breakpoints: registry.is_some(),
+            lone_pause_max: gossip::lone_pause_max(registry.is_some(), settings.has_actors),
         })?;
         let rng = Rng::new(system.seed());
         let port = Port::open(

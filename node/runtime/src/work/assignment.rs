@@ -5,9 +5,11 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::task::Poll;
 
+use swimring_proto::work::Progress;
 use tokio_util::sync::CancellationToken;
 
 use crate::calls::Calls;
+use crate::lock::Lock;
 
 /// One shard, for as long as this node holds it.
 #[derive(Clone)]
@@ -23,9 +25,18 @@ pub struct Assignment {
     /// The term of the liveness lease in which the task has started.
     pub(super) term: Option<u64>,
     pub(super) calls: Arc<Calls>,
+    pub(super) progress: Arc<Lock<Progress>>,
 }
 
 impl Assignment {
+    pub(super) fn progress(&self) -> Progress {
+        *self.progress.lock()
+    }
+
+    pub(super) fn advance_to(&self, progress: Progress) {
+        *self.progress.lock() = progress;
+    }
+
     /// Whether the task may still act. After a pause of the process, this is false before any other task has noticed the pause.
     pub fn is_valid(&self) -> bool {
         !self.aborted.is_cancelled() && self.term.is_some() && self.calls.lease_term() == self.term

@@ -9,7 +9,7 @@ use swimring_forwarder::wire::Scope;
 use swimring_membership::{Instant, NodeId, OfferId, WorkOffer, codec};
 use swimring_proto::member_report::WorkReport;
 use swimring_proto::view::View;
-use swimring_proto::work::{Answer, Command, Liveness, Question, SERVICE, Worker};
+use swimring_proto::work::{Answer, Command, Liveness, Progress, Question, SERVICE, Worker};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::DropGuard;
 use tokio_util::task::AbortOnDropHandle;
@@ -17,8 +17,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::{Assignment, InvalidWork, Offer, Runner, Work, WorkSettings};
 use crate::calls::CallOptions;
 use crate::host::Host;
-use crate::log_event;
-use crate::telemetry::event_log::EventLog;
+use crate::{failures, log_event};
 
 /// How long a member may take to answer, before it is asked again.
 pub(super) const QUESTION_TIMEOUT: Duration = Duration::from_secs(2);
@@ -154,7 +153,7 @@ impl Driver {
             }
             Input::Ended { work, shard, result } => {
                 if let Some(offered) = self.offered.get_mut(&work) {
-                    offered.on_ended(now, shard, result, self.context.host.log());
+                    offered.on_ended(now, shard, result, &self.context.host);
                 }
             }
             Input::Report(reply) => {
@@ -202,7 +201,8 @@ impl Offered {
                     let stopping = aborted.child_token();
                     let calls = Arc::clone(context.host.calls());
                     let term = context.liveness.term;
-                    self.start(context, Assignment { shard, shards, fence, stopping, aborted, term, calls });
+                    let progress = Arc::default();
+                    self.start(context, Assignment { shard, shards, fence, stopping, aborted, term, calls, progress });
                 }
                 Command::Stop { shard } => {
                     if let Some(assignment) = self.assignments.get(&shard) {
@@ -228,7 +228,7 @@ impl Offered {
         let id = self.settings.id();
         let work = context.work.clone();
         calls.spawn(async move {
-            let result = task.await.unwrap_or_else(|_| Err("it has panicked".into()));
+            let result = task.await.unwrap_or_else(|error| Err(failures::of_task(error)));
             work.send(Input::Ended { work: id, shard, result });
         });
     }
@@ -252,12 +252,16 @@ impl Offered {
         assignment.aborted.cancel();
     }
 
-    fn on_ended(&mut self, now: Instant, shard: u32, result: Result<(), String>, log: &EventLog) {
-        if let Some(assignment) = self.assignments.remove(&shard) {
-            // Requests wait for the next task.
-            assignment.stopping.cancel();
+    fn on_ended(&mut self, now: Instant, shard: u32, result: Result<(), String>, host: &Host) {
+        let assignment = self.assignments.remove(&shard).expect("the driver has started it");
+        let progress = assignment.progress();
+        if progress >= Progress::Loaded && (result.is_err() || assignment.aborted.is_cancelled()) {
+            host.note_unsaved_task();
         }
-        let starts_again = self.worker.handle_ended(now, shard);
+        // Requests wait for the next task.
+        assignment.stopping.cancel();
+        let starts_again = self.worker.handle_ended(now, shard, progress);
+        let log = host.log();
         let work = &self.settings.name;
         match result {
             Err(problem) => log_event!(

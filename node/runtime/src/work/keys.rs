@@ -2,7 +2,6 @@
 
 use std::future::{poll_fn, ready};
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -10,26 +9,25 @@ use swimring_membership::{Instant, OfferId, codec};
 use swimring_proto::member_report::LiveReport;
 use swimring_proto::shutdown::POLL_EVERY;
 use swimring_proto::work::keys::{Delivery, KeyTasks, Question, TaskId, TaskKey, TaskLimits};
+use swimring_proto::work::mailbox::{ActorId, Mailbox, Next};
 use tokio::sync::Notify;
 use tokio::task::coop::cooperative;
 
 use self::driver::Driver;
 use super::letters::{Letter, Verdict};
+use super::troubles::SHOWN_FOR;
 use crate::host::Host;
 use crate::lock::Lock;
 use crate::service::{Entry, Request, ServiceError, handler};
 
 mod driver;
 
-/// For how long `status` shows a failure.
-const FAILURE_SHOWN_FOR: Duration = Duration::from_secs(60);
-
 /// Makes the task of a key. The error says why it has failed.
 pub type KeyRunner = Arc<dyn Fn(KeyInbox) -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
 
 /// One node's tasks of one name.
 pub struct KeyOwner {
-    name: String,
+    name: &'static str,
     service: OfferId,
     limits: TaskLimits,
     /// `None` unless the node runs. The node holds its services, and these hold this.
@@ -51,23 +49,17 @@ struct Failures {
 }
 
 /// The letters of one key's task.
+#[derive(Clone)]
 pub struct KeyInbox {
     owner: Arc<KeyOwner>,
-    has_loaded: bool,
     pub task: TaskId,
     pub key: Bytes,
 }
 
 impl KeyOwner {
     /// The members that list `service` share the keys.
-    pub fn new(name: &str, service: &str, limits: TaskLimits) -> Arc<Self> {
-        Arc::new(Self {
-            name: name.into(),
-            service: OfferId::of(service),
-            limits,
-            state: Lock::new(None),
-            changed: Notify::new(),
-        })
+    pub fn new(name: &'static str, service: &str, limits: TaskLimits) -> Arc<Self> {
+        Arc::new(Self { name, service: OfferId::of(service), limits, state: Lock::new(None), changed: Notify::new() })
     }
 
     pub fn start(self: &Arc<Self>, host: &Host, runner: KeyRunner) {
@@ -86,22 +78,26 @@ impl KeyOwner {
         if state.tasks.follow(now, &state.host.calls().peek_view(), liveness) {
             self.changed.notify_one();
         }
-        state.failures.take_if(|failures| failures.last_at + FAILURE_SHOWN_FOR <= now);
+        state.failures.take_if(|failures| failures.last_at + SHOWN_FOR <= now);
         Some(change(now, state))
     }
 
     pub fn deliver(&self, letter: Letter) -> Result<(), Verdict> {
-        let delivery =
-            self.with(|now, state| state.tasks.deliver(now, &state.task_key(&letter.key), letter, Letter::is_stale));
+        let delivery = self.with(|now, state| state.tasks.deliver(now, &state.task_key(&letter.key), letter));
         match delivery.unwrap_or(Delivery::NotOwner) {
             Delivery::Delivered(Some(waker)) => waker.wake(),
             Delivery::Delivered(None) => {}
             Delivery::Queued => self.changed.notify_one(),
             Delivery::NotOwner => return Err(Verdict::Moved),
-            Delivery::MailboxFull => return Err(Verdict::MailboxFull),
+            Delivery::NoSuccessor => return Err(Verdict::NotStarted("the last member that runs it is leaving".into())),
+            Delivery::Refused(overload) => return Err(overload.into()),
             Delivery::TooManyTasks => return Err(Verdict::TooManyTasks),
         }
         Ok(())
+    }
+
+    pub fn blockers(&self, key: &Bytes) -> Vec<ActorId> {
+        self.with(|_, state| state.tasks.blockers(&state.task_key(key)).to_vec()).unwrap_or_default()
     }
 
     /// Keeps the task of a key from counting as idle, until this is dropped.
@@ -158,7 +154,7 @@ impl KeyOwner {
         self.with(|now, state| LiveReport {
             failed: state.failures.as_ref().map_or(0, |failures| failures.count),
             last_failure: state.failures.as_ref().map(|failures| failures.last.clone()),
-            ..state.tasks.report(now, &self.name)
+            ..state.tasks.report(now, self.name)
         })
     }
 }
@@ -170,14 +166,26 @@ impl State {
 }
 
 impl KeyInbox {
-    /// `None`: the task has to save and end.
-    pub async fn next(&mut self) -> Option<Letter> {
-        if !std::mem::replace(&mut self.has_loaded, true) {
-            self.owner.with(|now, state| state.tasks.handle_loaded(now, self.task));
-            self.owner.changed.notify_one();
-            // tokio runs a woken task on the same thread. The driver must not wait there behind a command that blocks.
-            tokio::task::yield_now().await;
+    /// The task asks for its first letter.
+    pub async fn note_loaded(&self) {
+        self.owner.with(|now, state| state.tasks.handle_loaded(now, self.task));
+        self.owner.changed.notify_one();
+        // tokio runs a woken task on the same thread. The driver must not wait there behind a command that blocks.
+        tokio::task::yield_now().await;
+    }
+
+    pub fn with_mailbox(&self, change: impl FnOnce(&mut Mailbox<Letter>)) {
+        let Some(state) = &mut *self.owner.state.lock() else { return };
+        if let Some(mailbox) = state.tasks.mailbox(self.task) {
+            change(mailbox);
         }
+        if state.tasks.lacks_turns() {
+            self.owner.changed.notify_one();
+        }
+    }
+
+    /// `None`: the task has to save and end.
+    pub async fn next(&self) -> Option<Next<Letter>> {
         cooperative(poll_fn(|context| match &mut *self.owner.state.lock() {
             Some(state) => state.tasks.poll_letter(state.host.clock().now(), self.task, context.waker()),
             // The node has ended, and is about to drop the task.

@@ -1,8 +1,15 @@
 //! The mailboxes of the shards of one work.
 
 use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::sync::{Arc, Weak};
 
-use tokio::sync::mpsc::{self, error::TrySendError};
+use swimring_membership::Instant;
+use swimring_proto::work::Progress;
+use swimring_proto::work::keys::TaskLimits;
+use swimring_proto::work::mailbox::{Mailbox, Next};
+use tokio::task::coop::cooperative;
+use tokio_util::sync::CancellationToken;
 
 use super::Assignment;
 use super::letters::{Letter, Verdict};
@@ -10,41 +17,72 @@ use super::shards::ShardId;
 use crate::lock::Lock;
 
 #[derive(Default)]
-pub struct ShardMailboxes(Lock<BTreeMap<ShardId, mpsc::Sender<Letter>>>);
+pub struct ShardMailboxes(Lock<BTreeMap<ShardId, Weak<ShardInbox>>>);
 
 /// The letters of one shard's task.
 pub struct ShardInbox {
-    /// `None` once the shard has to stop.
-    letters: Option<mpsc::Receiver<Letter>>,
+    mailbox: Lock<Mailbox<Letter>>,
     pub assignment: Assignment,
+    /// Cancelled when the task has to be dropped, because it keeps other commands waiting.
+    pub hung: CancellationToken,
 }
 
 impl ShardMailboxes {
-    pub fn open(&self, assignment: Assignment, capacity: usize) -> ShardInbox {
-        let (sender, letters) = mpsc::channel(capacity.min(u32::MAX as usize));
-        self.0.lock().insert(assignment.id(), sender);
-        ShardInbox { letters: Some(letters), assignment }
+    pub fn open(&self, assignment: Assignment) -> Arc<ShardInbox> {
+        assignment.advance_to(Progress::Loading);
+        let inbox = Arc::new(ShardInbox { mailbox: Lock::default(), assignment, hung: CancellationToken::new() });
+        self.0.lock().insert(inbox.assignment.id(), Arc::downgrade(&inbox));
+        inbox
     }
 
-    pub fn deliver(&self, shard: ShardId, letter: Letter) -> Result<(), Verdict> {
-        match self.0.lock().get(&shard).map(|mailbox| mailbox.try_send(letter)) {
-            Some(Ok(())) => Ok(()),
-            Some(Err(TrySendError::Full(_))) => Err(Verdict::MailboxFull),
-            Some(Err(TrySendError::Closed(_))) | None => Err(Verdict::Moved),
-        }
+    /// `None` unless the shard's task takes commands here.
+    pub fn find(&self, shard: ShardId) -> Option<Arc<ShardInbox>> {
+        self.0.lock().get(&shard)?.upgrade().filter(|inbox| !inbox.assignment.stopping.is_cancelled())
     }
 }
 
 impl ShardInbox {
+    pub fn has_loaded(&self) -> bool {
+        self.assignment.progress() >= Progress::Loaded
+    }
+
+    pub fn with_mailbox<T>(&self, change: impl FnOnce(&mut Mailbox<Letter>) -> T) -> T {
+        change(&mut self.mailbox.lock())
+    }
+
+    pub fn deliver(&self, now: Instant, letter: Letter, limits: &TaskLimits) -> Result<(), Verdict> {
+        let mut mailbox = self.mailbox.lock();
+        if self.has_loaded() && mailbox.is_hung(now, limits.command_within) {
+            self.hung.cancel();
+            return Err(Verdict::Moved);
+        }
+        mailbox.push(now, letter, limits.mailbox)?;
+        if let Some(waker) = mailbox.take_waker() {
+            waker.wake();
+        }
+        Ok(())
+    }
+
+    /// The task asks for its first letter.
+    pub fn note_loaded(&self) {
+        self.mailbox.lock().forget_activity();
+        self.assignment.advance_to(Progress::Loaded);
+    }
+
     /// `None`: the task has to save and end.
-    pub async fn next(&mut self) -> Option<Letter> {
-        let letters = self.letters.as_mut()?;
+    pub async fn next(&self) -> Option<Next<Letter>> {
+        let clock = &self.assignment.calls.clock;
+        let next = cooperative(poll_fn(|context| self.mailbox.lock().poll(clock.now(), context.waker())));
         tokio::select! {
             biased;
-            () = self.assignment.stopping.cancelled() => {}
-            letter = letters.recv() => return letter,
+            () = self.assignment.stopping.cancelled() => {
+                drop(self.mailbox.lock().take_letters());
+                None
+            }
+            next = next => {
+                self.assignment.advance_to(Progress::Serving);
+                Some(next)
+            }
         }
-        self.letters = None;
-        None
     }
 }

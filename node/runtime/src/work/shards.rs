@@ -14,7 +14,7 @@ use crate::lock::Lock;
 /// A shard's number means something only together with the number of shards.
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct ShardId {
-    number: u32,
+    pub number: u32,
     count: u32,
 }
 

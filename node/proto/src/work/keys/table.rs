@@ -1,12 +1,12 @@
 //! The keys that have tasks or letters: found by key, by slot, and by their stage.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::task::Waker;
+use std::collections::{BTreeMap, BTreeSet};
 
 use slab::Slab;
 use swimring_membership::Instant;
 
 use super::TaskKey;
+use crate::work::mailbox::Mailbox;
 
 /// The stages of a key, in their usual order.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
@@ -15,6 +15,8 @@ pub(super) enum Stage {
     Claimed,
     /// It waits for a turn to load.
     Free,
+    /// Like `Free`, but another task waits for it.
+    Called,
     /// The task has not asked for a letter yet.
     Loading,
     Running,
@@ -29,7 +31,7 @@ pub(super) enum Stage {
 
 impl Stage {
     pub(super) fn has_task(self) -> bool {
-        !matches!(self, Self::Claimed | Self::Free | Self::Resting)
+        !matches!(self, Self::Claimed | Self::Free | Self::Called | Self::Resting)
     }
 }
 
@@ -40,14 +42,11 @@ pub(super) struct Entry<L> {
     /// Orders the entries of one stage. Usually the time at which that began.
     since: Instant,
     pub(super) used_at: Instant,
-    /// Since when a running task has had a letter, without asking for the next one.
-    pub(super) busy_since: Option<Instant>,
     pub(super) fence: u64,
     /// Whether a task that is loading has to end.
     pub(super) is_unwanted: bool,
     /// While a task ends, these are for the next one.
-    pub(super) mailbox: VecDeque<L>,
-    pub(super) waker: Option<Waker>,
+    pub(super) mailbox: Mailbox<L>,
 }
 
 impl<L> Entry<L> {
@@ -85,11 +84,9 @@ impl<L> Table<L> {
             stage,
             since: now,
             used_at: now,
-            busy_since: None,
             fence: 0,
             is_unwanted: false,
-            mailbox: VecDeque::with_capacity(1),
-            waker: None,
+            mailbox: Mailbox::default(),
         });
         self.slots.insert(key, slot);
         self.queues[stage as usize].insert((now, slot));
@@ -114,6 +111,10 @@ impl<L> Table<L> {
     /// The slot that has been in this stage for the longest time, and since when.
     pub(super) fn first(&self, stage: Stage) -> Option<(Instant, usize)> {
         self.queues[stage as usize].first().copied()
+    }
+
+    pub(super) fn in_stage(&self, stage: Stage) -> impl Iterator<Item = &Entry<L>> {
+        self.queues[stage as usize].iter().map(|(_, slot)| &self.entries[*slot])
     }
 
     pub(super) fn count(&self, stage: Stage) -> usize {

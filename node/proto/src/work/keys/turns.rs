@@ -7,11 +7,27 @@ use swimring_membership::Instant;
 use super::table::Stage;
 use super::{Abort, Action, KeyTasks, TaskId};
 use crate::work::fences::TICK;
+use crate::work::mailbox::Posted;
 
 /// No caller waits longer for a command. A task counts as idle from then on.
 const COMMAND_MAX: Duration = Duration::from_secs(300);
 
-impl<L> KeyTasks<L> {
+/// Puts a key first in its stage.
+const URGENT: Instant = Instant::ORIGIN;
+
+/// How far a task has come.
+#[derive(Debug)]
+#[expect(clippy::exhaustive_enums, reason = "only the packages of Swimring use it")]
+pub enum Ended<L> {
+    /// It has failed to load. Its letters have to be refused, or they would start it again and again.
+    Loading(Vec<L>),
+    /// It was no longer wanted while it loaded.
+    Unused,
+    /// It has had state.
+    Loaded,
+}
+
+impl<L: Posted> KeyTasks<L> {
     /// The stages that end by time.
     fn time_limits(&self) -> [(Stage, Duration); 4] {
         [
@@ -42,21 +58,48 @@ impl<L> KeyTasks<L> {
                 }
             }
         }
-        while let Some(slot) = self.next_turn(Stage::Closing, Stage::Saving) {
+        while let Some(slot) = self.next_to_save() {
             self.table.set_stage(slot, Stage::Saving, now);
-            if let Some(waker) = self.table.entries[slot].waker.take() {
+            if let Some(waker) = self.table.entries[slot].mailbox.take_waker() {
                 waker.wake();
             }
         }
         let may_start = self.quiet_until.is_none() && !self.confirmation.is_awaited();
-        while let Some(slot) = self.next_turn(Stage::Free, Stage::Loading).filter(|_| may_start) {
+        while let Some(slot) = self.next_to_load().filter(|_| may_start) {
             self.start(now, slot);
         }
     }
 
-    fn next_turn(&self, waiting: Stage, busy: Stage) -> Option<usize> {
-        let (_, slot) = self.table.first(waiting)?;
-        (self.table.count(busy) < self.limits.at_once).then_some(slot)
+    pub(super) fn queue_to_load(&mut self, now: Instant, slot: usize) {
+        let is_called = self.table.entries[slot].mailbox.has_letter_from_actor();
+        self.table.set_stage(slot, if is_called { Stage::Called } else { Stage::Free }, now);
+    }
+
+    fn next_to_load(&self) -> Option<usize> {
+        let called = self.table.first(Stage::Called).filter(|_| self.has_turn_to_lend(Stage::Loading));
+        let free = self.table.first(Stage::Free).filter(|_| self.has_free_turn(Stage::Loading));
+        called.into_iter().chain(free).min().map(|(_, slot)| slot)
+    }
+
+    fn next_to_save(&self) -> Option<usize> {
+        let (since, slot) = self.table.first(Stage::Closing)?;
+        let has_turn = if since == URGENT { Self::has_turn_to_lend } else { Self::has_free_turn };
+        has_turn(self, Stage::Saving).then_some(slot)
+    }
+
+    fn has_free_turn(&self, busy: Stage) -> bool {
+        self.table.count(busy) < self.limits.at_once
+    }
+
+    /// A task lends its turn while it calls another one, which may need a turn to answer.
+    fn has_turn_to_lend(&self, busy: Stage) -> bool {
+        let working = self.table.in_stage(busy).filter(|entry| !entry.mailbox.is_calling());
+        self.has_free_turn(busy) || working.count() < self.limits.at_once
+    }
+
+    /// Whether a key waits for a turn that a task might lend.
+    pub fn lacks_turns(&self) -> bool {
+        self.table.count(Stage::Called) + self.table.count(Stage::Closing) > 0
     }
 
     fn start(&mut self, now: Instant, slot: usize) {
@@ -85,6 +128,7 @@ impl<L> KeyTasks<L> {
             return;
         }
         entry.used_at = now;
+        entry.mailbox.forget_activity();
         if entry.is_unwanted {
             self.close(now, task.slot)
         } else {
@@ -95,7 +139,7 @@ impl<L> KeyTasks<L> {
     fn close_if_idle(&mut self, now: Instant, slot: usize) {
         let entry = &self.table.entries[slot];
         // Further letters do not keep a task that has stopped reading them.
-        let used_at = entry.busy_since.map_or(entry.used_at, |since| now.min(since + COMMAND_MAX));
+        let used_at = entry.mailbox.busy_since().map_or(entry.used_at, |since| now.min(since + COMMAND_MAX));
         if used_at + self.limits.idle_after <= now {
             self.close(now, slot)
         } else {
@@ -113,7 +157,16 @@ impl<L> KeyTasks<L> {
     /// A task whose successor has letters saves before the others.
     pub(super) fn hurry(&mut self, slot: usize) {
         if self.table.entries[slot].stage() == Stage::Closing {
-            self.table.set_stage(slot, Stage::Closing, Instant::ORIGIN);
+            self.table.set_stage(slot, Stage::Closing, URGENT);
+        }
+    }
+
+    /// A task may take its time until another command needs the key.
+    pub(super) fn abort_if_hung(&mut self, now: Instant, slot: usize) {
+        let entry = &mut self.table.entries[slot];
+        if entry.stage() == Stage::Running && entry.mailbox.is_hung(now, self.limits.command_within) {
+            entry.mailbox.forget_activity();
+            self.abort(now, slot, Abort::Hung);
         }
     }
 
@@ -125,15 +178,18 @@ impl<L> KeyTasks<L> {
         self.actions.push_back(Action::Abort(TaskId { slot, fence: entry.fence }, why));
     }
 
-    /// A task has ended. If it has never loaded, returns its letters, which would otherwise start it again and again.
-    pub fn handle_ended(&mut self, now: Instant, task: TaskId) -> Vec<L> {
+    /// A task has ended.
+    pub fn handle_ended(&mut self, now: Instant, task: TaskId) -> Ended<L> {
         let entry = &mut self.table.entries[task.slot];
         debug_assert!(entry.fence == task.fence && entry.stage().has_task());
-        let has_failed_to_load = matches!(entry.stage(), Stage::Loading | Stage::Aborted) && !entry.is_unwanted;
-        let letters = if has_failed_to_load { entry.mailbox.drain(..).collect() } else { Vec::new() };
-        entry.waker = None;
+        let ended = match entry.stage() {
+            Stage::Loading | Stage::Aborted if !entry.is_unwanted => Ended::Loading(entry.mailbox.take_letters()),
+            Stage::Loading => Ended::Unused,
+            _ => Ended::Loaded,
+        };
+        entry.mailbox.forget_activity();
         self.moved.remove(&task.slot);
         self.table.set_stage(task.slot, Stage::Resting, now);
-        letters
+        ended
     }
 }

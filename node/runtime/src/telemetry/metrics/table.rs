@@ -167,10 +167,12 @@ table! {
     EFFECTS: Gauge = "swimring_effects" by (effect, state);
     /// Attempts of effects and messages.
     EFFECT_ATTEMPTS: Counter = "swimring_effect_attempts_total" by (effect, outcome);
-    /// Tasks for keys: `waiting`, `loading`, `running`, `stuck` in one command, `stopping`, or `overdue` because they block their threads.
+    /// Virtual actors: `waiting`, `loading`, `running`, `stuck` in one command, `stopping`, or `overdue` because they block their threads.
     LIVE_TASKS: Gauge = "swimring_live_tasks" by (live, state), hidden;
-    /// Tasks for keys that have failed or were aborted.
+    /// Virtual actors that have failed or were aborted.
     LIVE_FAILURES: Counter = "swimring_live_failures_total" by (live), hidden;
+    /// What has gone wrong with commands for actors: a `failed_load`, an `undecodable` message, an `overload` or a `cycle` of calls.
+    LIVE_TROUBLES: Counter = "swimring_live_troubles_total" by (live, trouble), hidden;
     /// 1 while a job of the cluster is `unoffered`, `hanging` or `late`, or its last run has `failed`.
     JOB_TROUBLE: Gauge = "swimring_job_trouble" by (work, trouble), hidden;
     /// When the last run of a job has ended, as Unix time.

@@ -8,22 +8,21 @@ use std::time::Duration;
 
 use swimring_forwarder::wire::Scope;
 use swimring_membership::{Instant, NodeId, codec};
-use swimring_proto::work::keys::{Abort, Action, Question, TaskId, TaskKey};
+use swimring_proto::member_report::TroubleKind;
+use swimring_proto::work::keys::{Abort, Action, Ended, Question, TaskId, TaskKey};
 use swimring_ring::KeyHash;
 use tokio::task::{self, AbortHandle, JoinError, JoinSet};
 
 use super::{Failures, KeyInbox, KeyOwner, KeyRunner};
 use crate::calls::CallOptions;
 use crate::host::Host;
-use crate::log_event;
 use crate::telemetry::metrics::{LIVE_FAILURES, LIVE_TASKS};
 use crate::work::driver::QUESTION_TIMEOUT;
-use crate::work::letters::Verdict;
+use crate::work::letters::{Letter, Verdict};
+use crate::{failures, log_event};
 
 /// How often the driver sets its gauges, and logs a failure at most.
 const REPORTED_EVERY: Duration = Duration::from_secs(1);
-/// How much of a task's error its callers and `status` get.
-const ERROR_CHARS_MAX: usize = 500;
 
 pub(super) struct Driver {
     owner: Arc<KeyOwner>,
@@ -109,8 +108,7 @@ impl Driver {
         if std::mem::replace(&mut self.announced_fence, task.fence) != task.fence {
             calls.announce_fence(task.fence);
         }
-        let mut running =
-            (self.runner)(KeyInbox { owner: Arc::clone(&self.owner), has_loaded: false, task, key: key.bytes });
+        let mut running = (self.runner)(KeyInbox { owner: Arc::clone(&self.owner), task, key: key.bytes });
         // After a pause, the task takes no further step.
         let guarded = poll_fn(move |context| {
             if calls.lease_term() == Some(term) {
@@ -135,23 +133,33 @@ impl Driver {
         let id = ended.as_ref().map_or_else(JoinError::id, |(id, _)| *id);
         let task = self.ids.remove(&id).expect("the driver has started it");
         let spawned = self.tasks.remove(&task).expect("the driver has started it");
-        let failure: Option<String> = match ended {
-            Ok((_, result)) => result.err().map(|error| error.chars().take(ERROR_CHARS_MAX).collect()),
-            Err(_) => Some(spawned.aborted.map_or("it has panicked".into(), |why| why.to_string())),
+        let failure = match ended {
+            Ok((_, result)) => result.err(),
+            Err(error) => Some(spawned.aborted.map_or_else(|| failures::of_task(error), |why| why.to_string())),
         };
-        let letters = self.owner.with(|now, state| state.tasks.handle_ended(now, task)).unwrap_or_default();
-        for letter in letters {
-            let why = failure.as_deref().unwrap_or("it has ended without asking for a command");
-            letter.refuse(&Verdict::NotStarted(why.into()));
+        let failure = failure.as_deref().map(failures::shortened);
+        match self.owner.with(|now, state| state.tasks.handle_ended(now, task)) {
+            Some(Ended::Loading(letters)) => self.on_failed_load(letters, failure.as_deref()),
+            Some(Ended::Loaded) if failure.is_some() => self.host.note_unsaved_task(),
+            _ => {}
         }
         if let Some(problem) = failure {
             self.note_failure(spawned.key_hash, problem);
         }
     }
 
+    fn on_failed_load(&self, letters: Vec<Letter>, failure: Option<&str>) {
+        if let Some(why) = failure {
+            self.host.work().troubles.note(self.host.clock().now(), self.owner.name, TroubleKind::FailedLoad, why);
+        }
+        for letter in letters {
+            letter.refuse(Verdict::NotStarted(failure.unwrap_or("it has ended without asking for a command").into()));
+        }
+    }
+
     fn note_failure(&mut self, key_hash: KeyHash, problem: String) {
-        let live = &self.owner.name;
-        metrics::counter!(LIVE_FAILURES, "live" => live.clone()).increment(1);
+        let live = self.owner.name;
+        metrics::counter!(LIVE_FAILURES, "live" => live).increment(1);
         let now = self.host.clock().now();
         if self.log_at <= now {
             self.log_at = now + REPORTED_EVERY;
@@ -176,7 +184,7 @@ impl Driver {
     fn ask(&self, peer: NodeId, question: Question) {
         let mut body = Vec::new();
         codec::encode(&question, &mut body);
-        let options = CallOptions::new(self.owner.handover_name(), self.owner.name.clone(), body, QUESTION_TIMEOUT);
+        let options = CallOptions::new(self.owner.handover_name(), self.owner.name, body, QUESTION_TIMEOUT);
         let calls = Arc::clone(self.host.calls());
         let owner = Arc::clone(&self.owner);
         self.host.calls().spawn(async move {
@@ -207,7 +215,7 @@ impl Drop for Driver {
     fn drop(&mut self) {
         *self.owner.state.lock() = None;
         if !self.tasks.is_empty() {
-            let live = &self.owner.name;
+            let live = self.owner.name;
             let tasks = self.tasks.len();
             log_event!(
                 self.host.log(),

@@ -1,0 +1,265 @@
+//! The commands that wait for one task, and how that task keeps up with them. Tasks of keys and of shards have the same rules.
+
+use std::collections::VecDeque;
+use std::task::{Poll, Waker};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use swimring_membership::Instant;
+
+/// The pace follows about so many commands.
+const PACE_WINDOW: u32 = 8;
+
+/// Names one actor of the cluster.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[expect(missing_docs, clippy::exhaustive_structs, reason = "only the packages of Swimring use it")]
+pub struct ActorId {
+    pub name: String,
+    pub subject: Subject,
+}
+
+/// What an actor stands for.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[expect(missing_docs, clippy::exhaustive_enums, reason = "only the packages of Swimring use it")]
+pub enum Subject {
+    Key(Vec<u8>),
+    Shard(u32),
+}
+
+/// What the rules need to know of a letter.
+pub trait Posted {
+    /// Whether its sender no longer waits.
+    fn is_stale(&self) -> bool;
+    /// When its sender stops waiting.
+    fn deadline(&self) -> Instant;
+    /// When a reply should leave, to arrive before the deadline.
+    fn reply_by(&self) -> Instant;
+    /// Whether its sender is another task.
+    fn is_from_actor(&self) -> bool;
+}
+
+/// Why a mailbox takes no further letter.
+#[derive(Copy, Clone, PartialEq, Eq, Debug)]
+#[expect(clippy::exhaustive_enums, reason = "only the packages of Swimring use it")]
+pub enum Overload {
+    /// It has reached its limit.
+    Full,
+    /// At its present pace, the task would reply too late.
+    Behind,
+}
+
+/// The first letter of a mailbox.
+#[derive(PartialEq, Eq, Debug)]
+#[expect(clippy::exhaustive_enums, reason = "only the packages of Swimring use it")]
+pub enum Next<L> {
+    /// The task handles it.
+    InTime(L),
+    /// It has to be refused.
+    Late(L),
+}
+
+/// The letters of one key or shard.
+#[derive(Debug)]
+pub struct Mailbox<L> {
+    letters: VecDeque<L>,
+    activity: Activity,
+    /// A moving average of the time for a command, since the task last had nothing to do.
+    pace: Duration,
+    waker: Option<Waker>,
+    /// The actors whose replies the task waits for.
+    callees: Vec<ActorId>,
+}
+
+#[derive(Copy, Clone, Debug)]
+enum Activity {
+    Idle,
+    /// A letter has arrived, and the task has not asked for it yet.
+    Expected {
+        since: Instant,
+    },
+    Handling {
+        since: Instant,
+        deadline: Instant,
+    },
+}
+
+impl<L> Default for Mailbox<L> {
+    fn default() -> Self {
+        let letters = VecDeque::with_capacity(1);
+        Self { letters, activity: Activity::Idle, pace: Duration::ZERO, waker: None, callees: Vec::new() }
+    }
+}
+
+impl<L: Posted> Mailbox<L> {
+    /// Adds a letter.
+    ///
+    /// # Errors
+    /// If the task has too much to do. The letter is dropped then.
+    pub fn push(&mut self, now: Instant, letter: L, limit: usize) -> Result<(), Overload> {
+        while self.letters.front().is_some_and(L::is_stale) {
+            self.letters.pop_front();
+        }
+        if self.letters.len() >= limit {
+            return Err(Overload::Full);
+        }
+        let commands = u32::try_from(self.letters.len() + 1).unwrap_or(u32::MAX);
+        if self.pace.saturating_mul(commands) > letter.reply_by().since(now) {
+            return Err(Overload::Behind);
+        }
+        self.letters.push_back(letter);
+        if matches!(self.activity, Activity::Idle) {
+            self.activity = Activity::Expected { since: now };
+        }
+        Ok(())
+    }
+
+    /// The task has finished its last command, and asks for the next one.
+    pub fn poll(&mut self, now: Instant, waker: &Waker) -> Poll<Next<L>> {
+        if let Activity::Handling { since, .. } = self.activity {
+            self.pace = (self.pace * (PACE_WINDOW - 1) + now.since(since)) / PACE_WINDOW;
+        }
+        let Some(letter) = self.letters.pop_front() else {
+            self.wait(waker);
+            return Poll::Pending;
+        };
+        if letter.is_stale() || letter.reply_by() < now + self.pace {
+            self.activity = Activity::Expected { since: now };
+            return Poll::Ready(Next::Late(letter));
+        }
+        self.activity = Activity::Handling { since: now, deadline: letter.deadline() };
+        Poll::Ready(Next::InTime(letter))
+    }
+
+    pub(super) fn has_letter_from_actor(&self) -> bool {
+        self.letters.iter().any(L::is_from_actor)
+    }
+}
+
+impl<L> Mailbox<L> {
+    /// The task has nothing to do until it is woken.
+    pub(super) fn wait(&mut self, waker: &Waker) {
+        self.forget_activity();
+        self.waker = Some(waker.clone());
+    }
+
+    /// A task has loaded or ended. The time so far says nothing about the next command.
+    pub fn forget_activity(&mut self) {
+        self.activity = Activity::Idle;
+        self.pace = Duration::ZERO;
+        self.waker = None;
+    }
+
+    /// The waker of a task that waits for a letter.
+    pub fn take_waker(&mut self) -> Option<Waker> {
+        self.waker.take()
+    }
+
+    /// Removes all letters.
+    pub fn take_letters(&mut self) -> Vec<L> {
+        self.letters.drain(..).collect()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.letters.is_empty()
+    }
+
+    /// Since when the task has had a letter, without asking for the next one.
+    pub(super) fn busy_since(&self) -> Option<Instant> {
+        match self.activity {
+            Activity::Idle => None,
+            Activity::Expected { since } | Activity::Handling { since, .. } => Some(since),
+        }
+    }
+
+    /// Whether the task has been busy for longer than `limit`, and longer than the caller of its command has waited.
+    pub fn is_hung(&self, now: Instant, limit: Duration) -> bool {
+        let has_caller = matches!(self.activity, Activity::Handling { deadline, .. } if now < deadline);
+        !has_caller && self.busy_since().is_some_and(|since| since + limit <= now)
+    }
+
+    /// The task calls another actor.
+    pub fn begin_call(&mut self, callee: ActorId) {
+        self.callees.push(callee);
+    }
+
+    /// That call has ended, or was dropped.
+    pub fn end_call(&mut self, callee: &ActorId) {
+        if let Some(index) = self.callees.iter().position(|other| other == callee) {
+            self.callees.swap_remove(index);
+        }
+    }
+
+    pub(super) fn is_calling(&self) -> bool {
+        !self.callees.is_empty()
+    }
+
+    /// The actors that keep the task from its commands. It may also call others while it waits for a letter.
+    pub fn blockers(&self) -> &[ActorId] {
+        if self.busy_since().is_none() && self.is_empty() { &[] } else { &self.callees }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    /// A letter is its deadline.
+    impl Posted for Instant {
+        fn is_stale(&self) -> bool {
+            false
+        }
+
+        fn deadline(&self) -> Instant {
+            *self
+        }
+
+        fn reply_by(&self) -> Instant {
+            *self
+        }
+
+        fn is_from_actor(&self) -> bool {
+            false
+        }
+    }
+
+    fn at(second: u64) -> Instant {
+        Instant::from_millis(1_000 * second)
+    }
+
+    /// Has taken a second for each of 30 commands, and has just begun another one.
+    fn slow_mailbox() -> Mailbox<Instant> {
+        let mut mailbox = Mailbox::default();
+        for second in 0..=30 {
+            mailbox.push(at(second), at(100), 10).unwrap();
+            assert!(mailbox.poll(at(second), Waker::noop()).is_ready());
+        }
+        mailbox
+    }
+
+    #[test]
+    fn a_slow_task_gets_only_the_letters_that_it_can_answer_in_time() {
+        let mut mailbox = slow_mailbox();
+        let pushed = [33, 33, 33, 33, 40].map(|deadline| mailbox.push(at(30), at(deadline), 10));
+        assert_eq!(pushed, [Ok(()), Ok(()), Ok(()), Err(Overload::Behind), Ok(())]);
+        let taken = [31, 32, 33, 33].map(|second| mailbox.poll(at(second), Waker::noop()));
+        let expected = [Next::InTime(at(33)), Next::InTime(at(33)), Next::Late(at(33)), Next::InTime(at(40))];
+        assert_eq!(taken, expected.map(Poll::Ready));
+    }
+
+    #[test]
+    fn a_task_that_has_caught_up_takes_a_burst() {
+        let mut mailbox = slow_mailbox();
+        assert!(mailbox.poll(at(31), Waker::noop()).is_pending());
+        assert!((0..10).all(|_| mailbox.push(at(31), at(32), 10).is_ok()));
+    }
+
+    #[test]
+    fn a_command_is_not_hung_while_its_caller_waits() {
+        let mailbox = slow_mailbox();
+        assert!(!mailbox.is_hung(at(99), 30 * SECOND));
+        assert!(mailbox.is_hung(at(100), 30 * SECOND));
+        assert!(!mailbox.is_hung(at(100), 80 * SECOND));
+    }
+}

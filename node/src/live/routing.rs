@@ -1,0 +1,220 @@
+//! Takes an encoded command to its actor from any node, and routes it again for as long as it has not run.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use swimring_membership::{Backoff, Instant, OfferId, codec};
+use swimring_proto::work::mailbox::{ActorId, Subject};
+use swimring_runtime::calls::CallOptions;
+use swimring_runtime::typed::CallError;
+use swimring_runtime::typed::format::Format;
+use swimring_runtime::work::letters::{Envelope, RequestHead, Verdict, enclose, open};
+use swimring_runtime::work::shards::{ShardId, Wanted};
+
+use super::cycles::Waiting;
+use super::frames::{self, FrameReader, FrameWriter};
+use super::{LiveError, service_of};
+use crate::forwarder::wire::Scope;
+use crate::{NodeId, NotExecuted, StreamRequest, Swimring, Unknown};
+
+/// Enough to detect a crash, or for the longest save by default, and then for a load.
+pub(super) const TIMEOUT: Duration = Duration::from_secs(15);
+/// The pauses between attempts.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(2), Duration::from_millis(100));
+
+/// The way of one command.
+pub(super) struct Route<'a> {
+    pub(super) node: &'a Swimring,
+    pub(super) name: &'a str,
+    pub(super) has_shards: bool,
+    pub(super) wanted: Wanted<'a>,
+    pub(super) format: Format,
+    pub(super) timeout: Duration,
+    pub(super) not_before: Option<Duration>,
+}
+
+/// Encodes a command.
+pub(super) trait Encode: Fn(Format) -> Result<Vec<u8>, LiveError> {}
+
+impl<F: Fn(Format) -> Result<Vec<u8>, LiveError>> Encode for F {}
+
+/// An actor's reply.
+pub(super) struct Replied {
+    pub(super) format: Format,
+    pub(super) body: Bytes,
+}
+
+pub(super) type EventStream = (FrameReader, FrameWriter);
+
+/// Where an actor runs now.
+#[derive(Copy, Clone)]
+struct Destination {
+    /// `None`: the owner of the key.
+    member: Option<NodeId>,
+    shard: Option<ShardId>,
+}
+
+/// One request to an owner.
+struct Attempt {
+    to: Destination,
+    request: Bytes,
+    deadline: Instant,
+}
+
+impl<'a> Route<'a> {
+    pub(super) fn new(node: &'a Swimring, name: &'a str, has_shards: bool, wanted: Wanted<'a>) -> Self {
+        Self { node, name, has_shards, wanted, format: Format::Named, timeout: TIMEOUT, not_before: None }
+    }
+
+    pub(super) fn to_actor(node: &'a Swimring, actor: &'a ActorId) -> Self {
+        match &actor.subject {
+            Subject::Key(key) => Self::new(node, &actor.name, false, Wanted::OfKey(key)),
+            Subject::Shard(number) => Self::new(node, &actor.name, true, Wanted::Number(*number)),
+        }
+    }
+
+    pub(super) async fn call(&self, encode: impl Encode) -> Result<Replied, LiveError> {
+        let send = |attempt| async { Ok((self.call_once(attempt).await?, ())) };
+        Ok(self.deliver(encode, send).await?.0)
+    }
+
+    pub(super) async fn subscribe(&self, encode: impl Encode) -> Result<(Replied, EventStream), LiveError> {
+        self.deliver(encode, |attempt| self.subscribe_once(attempt)).await
+    }
+
+    /// The actors that this one waits for. `None` if its owner does not tell.
+    pub(super) async fn ask_for_blockers(&self, deadline: Instant) -> Option<Vec<ActorId>> {
+        let to = self.locate()?;
+        let request = enclose(&RequestHead::Blockers(to.shard), &[]);
+        let response = self.call_once(Attempt { to, request, deadline }).await.ok()?;
+        codec::decode_long(&reply_in(response).ok()??).ok()
+    }
+
+    /// `send` returns the response, and whatever else belongs to it.
+    async fn deliver<T, F>(&self, encode: impl Encode, send: impl Fn(Attempt) -> F) -> Result<(Replied, T), LiveError>
+    where
+        F: Future<Output = Result<(Bytes, T), LiveError>>,
+    {
+        let clock = self.node.host.clock();
+        let deadline = clock.now() + self.timeout;
+        let mut pause = BACKOFF.pause(0);
+        loop {
+            let error = match self.deliver_once(deadline, &encode, &send).await {
+                // An attempt just before the deadline would end as "may have run".
+                Err(error) if error.is_transient() && clock.now() + 2 * pause < deadline => error,
+                result => return result,
+            };
+            tracing::trace!(live = self.name, %error, "routing a command again");
+            self.node.host.calls().within(clock.wait_until(clock.now() + pause)).await;
+            pause = BACKOFF.after(pause);
+        }
+    }
+
+    async fn deliver_once<T, F>(
+        &self,
+        deadline: Instant,
+        encode: &impl Encode,
+        send: &impl Fn(Attempt) -> F,
+    ) -> Result<(Replied, T), LiveError>
+    where
+        F: Future<Output = Result<(Bytes, T), LiveError>>,
+    {
+        let to = self.locate().ok_or(LiveError::NoTask)?;
+        let waiting = Waiting::begin(|| self.callee(to));
+        let envelope = Envelope {
+            shard: to.shard,
+            format: self.format,
+            timeout: self.time_until(deadline),
+            sender: waiting.as_ref().map(Waiting::caller),
+            not_before: self.not_before,
+        };
+        let for_0_1_4 = to.shard.map_or(RequestHead::ForKey, RequestHead::ForShard);
+        for (head, format) in [(RequestHead::Command(envelope), self.format), (for_0_1_4, Format::Positional)] {
+            let request = enclose(&head, &encode(format)?);
+            let (response, rest) = send(Attempt { to, request, deadline }).await?;
+            if let Some(body) = reply_in(response)? {
+                return Ok((Replied { format, body }, rest));
+            }
+        }
+        Err(LiveError::Invalid("the owner cannot decode this command: it runs 0.1.4, and its `Live` differs".into()))
+    }
+
+    /// `None` while no member takes the shard.
+    fn locate(&self) -> Option<Destination> {
+        if !self.has_shards {
+            return Some(Destination { member: None, shard: None });
+        }
+        let shards = &self.node.host.work().shards;
+        let (member, shard) = shards.locate(&self.node.view(), OfferId::of(self.name), self.wanted)?;
+        Some(Destination { member: Some(member), shard: Some(shard) })
+    }
+
+    fn key(&self) -> Bytes {
+        match self.wanted {
+            Wanted::OfKey(key) => Bytes::copy_from_slice(key),
+            Wanted::Number(number) => number.to_string().into(),
+        }
+    }
+
+    fn callee(&self, at: Destination) -> ActorId {
+        let subject = at.shard.map_or_else(|| Subject::Key(self.key().into()), |shard| Subject::Shard(shard.number));
+        ActorId { name: self.name.into(), subject }
+    }
+
+    fn time_until(&self, deadline: Instant) -> Duration {
+        deadline.since(self.node.host.clock().now())
+    }
+
+    async fn call_once(&self, attempt: Attempt) -> Result<Bytes, CallError> {
+        let timeout = self.time_until(attempt.deadline);
+        let mut options = CallOptions::new(service_of(self.name), self.key(), attempt.request, timeout);
+        if let Some(member) = attempt.to.member {
+            options = options.at(member, Scope::Members);
+        }
+        self.node.host.calls().call(options).await.into_result()
+    }
+
+    async fn subscribe_once(&self, attempt: Attempt) -> Result<(Bytes, EventStream), LiveError> {
+        if attempt.request.len() > frames::FRAME_BYTES_MAX {
+            return Err(LiveError::Invalid("the command has more than 16 MiB".into()));
+        }
+        let timeout = self.time_until(attempt.deadline);
+        let mut request =
+            StreamRequest::new(service_of(self.name), self.key()).timeout(timeout).idle_timeout(Duration::MAX);
+        if let Some(member) = attempt.to.member {
+            request = request.at(member);
+        }
+        let stream = self.node.open_stream(request).await.map_err(|why| CallError::from(NotExecuted::because(why)))?;
+        let (mut reader, mut writer) = frames::split(stream);
+        let exchange = async {
+            writer.write(attempt.request).await.ok()?;
+            reader.read().await
+        };
+        let host = &self.node.host;
+        let response = tokio::select! {
+            biased;
+            response = exchange => response.ok_or(Unknown::Lost),
+            () = host.calls().within(host.clock().wait_until(attempt.deadline)) => Err(Unknown::Deadline),
+        };
+        Ok((response.map_err(CallError::from)?, (reader, writer)))
+    }
+}
+
+/// `None`: the owner has not understood the request.
+fn reply_in(response: Bytes) -> Result<Option<Bytes>, LiveError> {
+    let (verdict, reply) = open(response).ok_or(CallError::Undecodable)?;
+    match verdict {
+        Verdict::Replied => Ok(Some(reply)),
+        Verdict::UnknownCommand => Ok(None),
+        Verdict::Moved => Err(LiveError::NoTask),
+        Verdict::MailboxFull => Err(LiveError::MailboxFull),
+        Verdict::TooManyTasks => Err(LiveError::TooManyTasks),
+        Verdict::NotStarted(why) => Err(LiveError::NotStarted(why)),
+        Verdict::ReplyTooLong => Err(CallError::Executed("the reply has more than 16 MiB".into()).into()),
+        Verdict::Unanswered => Err(LiveError::Unanswered),
+        Verdict::Undecodable(why) => Err(LiveError::Invalid(format!("the owner cannot decode this command: {why}"))),
+        Verdict::Busy => Err(LiveError::Busy),
+        Verdict::Cycle(names) => Err(LiveError::Cycle(names)),
+        Verdict::Refused(why) => Err(LiveError::Refused(why)),
+    }
+}

@@ -1,0 +1,201 @@
+//! Serves an axum application beside its node, and shuts both down in the order that fails no request.
+
+use std::fmt::{self, Debug, Display, Formatter};
+use std::io;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use axum::Router;
+use axum::body::Body;
+use axum::extract::State;
+use axum::middleware::map_response_with_state;
+use axum::response::Response;
+use futures_util::future::BoxFuture;
+use futures_util::stream::{self, BoxStream};
+use futures_util::{FutureExt, StreamExt};
+use hyper::Method;
+use swimring_runtime::log_event;
+use tokio::net::TcpListener;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+use crate::proxying::bodies::Download;
+use crate::proxying::endings::{Content, Ending};
+use crate::{NameLost, Swimring, Unfinished};
+
+/// These two fit into the 30 s that Kubernetes allows by default.
+const REQUESTS_WITHIN: Duration = Duration::from_secs(10);
+const LEAVE_WITHIN: Duration = Duration::from_secs(15);
+/// How long an event stream may take to finish its present event.
+const EVENT_WITHIN: Duration = Duration::from_secs(1);
+
+/// Serves `app` until SIGTERM or SIGINT, and then shuts it and the node down:
+///
+/// 1. It accepts no more connections, and ends event streams and the WebSockets of [wrapped routers](super::AtOwner).
+/// 2. It waits for the requests in flight, which can still use the node.
+/// 3. The node hands its values over, lets its actors and shards finish, and leaves the cluster.
+///
+/// A second signal closes the node at once. Handlers can extract `ConnectInfo<SocketAddr>`.
+///
+/// ```no_run
+/// # async fn example(app: axum::Router) -> Result<(), Box<dyn std::error::Error>> {
+/// let node = swimring::Builder::from_env()?.start().await?;
+/// let listener = tokio::net::TcpListener::bind("0.0.0.0:8000").await?;
+/// swimring::serve(listener, app, &node).await?;
+/// # Ok(())
+/// # }
+/// ```
+pub fn serve(listener: TcpListener, app: Router, node: &Swimring) -> Serve {
+    let times = Times { linger: Duration::ZERO, requests: REQUESTS_WITHIN, leave: LEAVE_WITHIN };
+    Serve { listener, app, node: node.clone(), times, stop: None }
+}
+
+/// The settings of [`serve`]. Await it to run the server.
+#[must_use = "a server does nothing until it is awaited"]
+pub struct Serve {
+    listener: TcpListener,
+    app: Router,
+    node: Swimring,
+    times: Times,
+    /// `None`: a signal.
+    stop: Option<BoxFuture<'static, ()>>,
+}
+
+#[derive(Copy, Clone, Debug)]
+struct Times {
+    linger: Duration,
+    requests: Duration,
+    leave: Duration,
+}
+
+/// Why [`serve`] has not ended cleanly. The node has ended in any case.
+#[derive(thiserror::Error)]
+#[non_exhaustive]
+pub enum ServeError {
+    /// The process cannot listen for signals or connections.
+    #[error("cannot serve: {0}")]
+    Io(#[from] io::Error),
+    /// Another process has the node's name.
+    #[error(transparent)]
+    NameLost(NameLost),
+    /// The node has failed, or the application has closed it.
+    #[error("the node has ended before its server")]
+    Ended,
+    /// A second signal has cut the shutdown short.
+    #[error("a second signal has closed the node before it had left its cluster")]
+    Interrupted,
+    /// See [`Swimring::hand_over`].
+    #[error("no other member has taken over all values of this node")]
+    NotHandedOver,
+    /// The result of [`Swimring::leave`].
+    #[error("the node has left, but {} actors have not saved or calls were cut off; its log says why", .0.own + .0.of_others)]
+    Unfinished(Unfinished),
+}
+
+/// `main` prints its error this way.
+impl Debug for ServeError {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        Display::fmt(self, f)
+    }
+}
+
+impl Serve {
+    /// How long the server continues after the signal, so that a load balancer can notice the shutdown. Default: no time.
+    pub fn linger(mut self, time: Duration) -> Self {
+        self.times.linger = time;
+        self
+    }
+
+    /// How long the requests in flight may take, before the node leaves all the same. Default: 10 s.
+    pub fn requests_within(mut self, time: Duration) -> Self {
+        self.times.requests = time;
+        self
+    }
+
+    /// The grace period of [`Swimring::leave`]. Values take as long as they need before that. Default: 15 s.
+    pub fn leave_within(mut self, time: Duration) -> Self {
+        self.times.leave = time;
+        self
+    }
+
+    /// Shuts down when `stop` ends, and handles no signals.
+    pub fn until(self, stop: impl Future<Output = ()> + Send + 'static) -> Self {
+        Self { stop: Some(stop.boxed()), ..self }
+    }
+
+    async fn run(self) -> Result<(), ServeError> {
+        let Self { listener, app, node, times, stop } = self;
+        let mut stops = match stop {
+            Some(stop) => stop.into_stream().chain(stream::pending()).boxed(),
+            None => signals()?,
+        };
+        let closing = node.host.calls().long_streams.server_closing.clone();
+        let _closes_in_any_case = closing.clone().drop_guard();
+        let app = app.layer(map_response_with_state(closing.clone(), end_event_stream));
+        let server = axum::serve(listener, app.into_make_service_with_connect_info::<SocketAddr>());
+        let server = tokio::spawn(server.with_graceful_shutdown(closing.cancelled_owned()).into_future());
+        tokio::select! {
+            biased;
+            lost = node.name_lost() => return Err(ServeError::NameLost(lost)),
+            () = node.ended() => return Err(ServeError::Ended),
+            _ = stops.next() => {}
+        }
+        tokio::select! {
+            biased;
+            result = shut_down(&node, server, times) => result,
+            _ = stops.next() => Err(ServeError::Interrupted),
+        }
+    }
+}
+
+impl IntoFuture for Serve {
+    type Output = Result<(), ServeError>;
+    type IntoFuture = BoxFuture<'static, Self::Output>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        let node = self.node.clone();
+        Box::pin(async move {
+            let result = self.run().await;
+            node.close().await;
+            result
+        })
+    }
+}
+
+impl Debug for Serve {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Serve").field("listener", &self.listener).field("times", &self.times).finish_non_exhaustive()
+    }
+}
+
+fn signals() -> io::Result<BoxStream<'static, ()>> {
+    let listen = |kind| signal(kind).map(|mut signal| stream::poll_fn(move |context| signal.poll_recv(context)));
+    Ok(stream::select(listen(SignalKind::terminate())?, listen(SignalKind::interrupt())?).boxed())
+}
+
+/// axum would wait forever for an event stream. Its client connects again, to another instance.
+async fn end_event_stream(State(closing): State<CancellationToken>, method: Method, response: Response) -> Response {
+    let (head, mut body) = response.into_parts();
+    if let events @ Content::Events(_) = Content::of(&head, method == Method::GET) {
+        body = Body::new(Download::new(body, (), Some(Ending::new(closing.cancelled_owned(), EVENT_WITHIN, events))));
+    }
+    Response::from_parts(head, body)
+}
+
+async fn shut_down(node: &Swimring, server: impl Future, times: Times) -> Result<(), ServeError> {
+    sleep(times.linger).await;
+    node.host.calls().long_streams.server_closing.cancel();
+    if timeout(times.requests, server).await.is_err() {
+        log_event!(node.host.log(), WARN, "the node leaves before all requests have ended (`Serve::requests_within`)");
+    }
+    let is_handed_over = node.hand_over().await;
+    if !is_handed_over && node.values.store().is_some_and(|store| store.is_missed_only_if_dead()) {
+        return Err(ServeError::NotHandedOver);
+    }
+    match node.leave(times.leave).await {
+        _ if !is_handed_over => Err(ServeError::NotHandedOver),
+        Unfinished { own: 0, of_others: 0, .. } => Ok(()),
+        unfinished => Err(ServeError::Unfinished(unfinished)),
+    }
+}
