@@ -14,6 +14,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{FutureExt, StreamExt};
 use hyper::Method;
+use swimring_proto::lingering::Others;
 use swimring_runtime::log_event;
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
@@ -189,12 +190,17 @@ async fn shut_down(node: &Swimring, server: impl Future, times: Times) -> Result
     if timeout(times.requests, server).await.is_err() {
         log_event!(node.host.log(), WARN, "the node leaves before all requests have ended (`Serve::requests_within`)");
     }
-    let is_handed_over = node.hand_over().await;
-    if !is_handed_over && node.values.store().is_some_and(|store| store.is_missed_only_if_dead()) {
+    let has_stalled = tokio::select! {
+        biased;
+        // If all members stop, none takes the values.
+        _ = node.wait_for(|view| !Others::of(view).own_keys()) => false,
+        is_handed_over = node.hand_over() => !is_handed_over,
+    };
+    if has_stalled && node.values.store().is_some_and(|store| store.is_missed_only_if_dead()) {
         return Err(ServeError::NotHandedOver);
     }
     match node.leave(times.leave).await {
-        _ if !is_handed_over => Err(ServeError::NotHandedOver),
+        _ if has_stalled => Err(ServeError::NotHandedOver),
         Unfinished { own: 0, of_others: 0, .. } => Ok(()),
         unfinished => Err(ServeError::Unfinished(unfinished)),
     }

@@ -5,9 +5,13 @@ use std::net::{TcpListener, TcpStream};
 use std::process::{Command, Output};
 use std::time::Duration;
 
+use axum::extract::Path;
+use axum::{Router, routing::post};
 use serde_json::{Value, json};
 use swimring::server::admin::AdminAddress;
-use swimring::{Builder, Effect, Encoding, Map, Method, Preset, Store};
+use swimring::router::ServeError;
+use tokio_util::sync::CancellationToken;
+use swimring::{Activation, Live, Builder, Effect, Encoding, Map, Method, Preset, Store};
 
 use crate::harness::example::{Example, program};
 use crate::harness::{Process, TIMEOUT, Testbed, eventually, http_request, run, text};
@@ -212,4 +216,45 @@ async fn an_operator_sees_a_failed_effect_retries_it_and_discards_it() {
     assert!(output(&["effects", "trip.charge", "--discard"]).status.success());
     shows(&["effects", "--json"], r#"{"effects":[]}"#);
     node.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn serve_finishes_its_requests_before_the_actors_end_and_reports_a_failed_save() {
+    const ACTORS: Live<String, ()> = Live::new("actors");
+    let testbed = Testbed::new();
+    let stop = CancellationToken::new();
+    let stopped = stop.clone().cancelled_owned();
+    let actor = async move |mut live: Activation<String, ()>| {
+        while let Some((command, reply)) = live.next().await {
+            match &*command {
+                "refuse" => reply.refuse("a secret"),
+                "drop" => drop(reply),
+                _ => {
+                    stop.cancel();
+                    reply.send(&());
+                }
+            }
+        }
+        Err("the database is down")
+    };
+    let builder = Builder::new(testbed.identity("a")).listen(([127, 0, 0, 1], 0).into());
+    let node = builder.actors(ACTORS, actor).start().await.unwrap();
+    let actors = node.actors(ACTORS);
+    let call_often = async move |Path(command): Path<String>| {
+        for _ in 0..1_000 {
+            actors.call("key", &command).await?;
+        }
+        Ok::<_, swimring::LiveError>(())
+    };
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    let send = move |path| http_request(TcpStream::connect(address).unwrap(), "POST", path, &[], b"").unwrap();
+    let client = std::thread::spawn(move || ["/refuse", "/drop", "/stop"].map(send));
+
+    let server = swimring::serve(listener, Router::new().route("/{command}", post(call_often)), &node).until(stopped);
+    let ended = tokio::time::timeout(TIMEOUT, server).await.unwrap();
+    assert!(matches!(ended, Err(ServeError::Unfinished(left)) if left.own == 1), "{ended:?}");
+    let responses = client.join().unwrap();
+    assert!(!text(&responses[0].body).contains("secret"));
+    assert_eq!(responses.map(|response| response.status), [503, 502, 200]);
 }
