@@ -191,6 +191,8 @@ pub struct LiveReport {
     pub waits_for: Vec<String>,
     pub waited_s: u64,
     pub loading: usize,
+    /// For how long the oldest of these has loaded.
+    pub loading_s: u64,
     pub stopping: usize,
     /// Tasks that cannot be aborted, because they block their threads.
     pub overdue: usize,

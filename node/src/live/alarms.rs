@@ -11,14 +11,17 @@ use swimring_runtime::work::shards::Wanted;
 
 use super::routing::{Route, TIMEOUT};
 use super::{Declaration, LiveError, NodeSlot};
-use crate::{Attempt, Builder, Effect, EffectResult, Map, Method, Swimring, Turn};
+use crate::{Attempt, Builder, CALL_TIMEOUT_MAX, Effect, EffectResult, Map, Method, Swimring, Turn};
 
 /// With `None`, it removes the alarm.
 const SET: Method<Alarm, Option<Alarm>, ()> = Method::new("swimring.alarm.set");
 const RING: Method<Alarm, (), ()> = Method::new("swimring.alarm.ring");
 const END: Method<Alarm, Serial, ()> = Method::new("swimring.alarm.end");
 /// The actors limit their own loads, so this only has to cover many slow commands.
-const DELIVER: Effect<Alarm, Delivery> = Effect::new("swimring.alarm").at_once(1_024).give_up_after(Duration::MAX);
+const DELIVER: Effect<Alarm, Delivery> = Effect::new("swimring.alarm")
+    .at_once(1_024)
+    .timeout(CALL_TIMEOUT_MAX.saturating_add(TIMEOUT))
+    .give_up_after(Duration::MAX);
 
 /// Tells an alarm from the earlier ones of its key.
 type Serial = u64;
@@ -31,6 +34,8 @@ struct Alarm {
     /// Since 1970.
     due: Duration,
     command: Blob,
+    /// Of each attempt. A later reply would not count, and the alarm would repeat forever.
+    timeout_s: u64,
     serial: Serial,
 }
 
@@ -57,6 +62,7 @@ pub(super) async fn set(
         has_shards: declared.shards.is_some(),
         due: due.duration_since(UNIX_EPOCH).unwrap_or_default(),
         command: Blob(Format::Named.encode(command).map_err(LiveError::unencodable)?),
+        timeout_s: TIMEOUT.saturating_add(declared.limits.command_within).min(CALL_TIMEOUT_MAX).as_secs(),
         serial: 0,
     };
     store(node, declared, key, Some(alarm)).await
@@ -112,7 +118,7 @@ async fn deliver(node: NodeSlot, attempt: Attempt<Alarm>, delivery: Delivery) ->
         Format::Named => Ok(alarm.command.0.clone()),
         Format::Positional => Err(LiveError::Invalid("the owner runs 0.1.4, which has no alarms".into())),
     };
-    Route { not_before: Some(alarm.due), ..route }.call(encode).await?;
+    Route { timeout: Duration::from_secs(alarm.timeout_s), not_before: Some(alarm.due), ..route }.call(encode).await?;
     attempt.then(END, alarm.serial)
 }
 
@@ -133,13 +139,14 @@ mod tests {
             has_shards: false,
             due: Duration::from_secs(second),
             command: Blob(vec![7]),
+            timeout_s: 4,
             serial: 3,
         }
     }
 
     #[test]
     fn a_stored_alarm_has_the_same_bytes_and_names_in_every_release() {
-        let golden = b"\x85\xa6actors\xa1a\xaahas_shards\xc2\xa3due\x82\xa4secs\x09\xa5nanos\x00\xa7command\xc4\x01\x07\xa6serial\x03";
+        let golden = b"\x86\xa6actors\xa1a\xaahas_shards\xc2\xa3due\x82\xa4secs\x09\xa5nanos\x00\xa7command\xc4\x01\x07\xa9timeout_s\x04\xa6serial\x03";
         assert_eq!(Format::Named.encode(&alarm_at(9)).unwrap(), golden);
         let delivery = Delivery { actors: "a".into(), serial: 3 };
         assert_eq!(Format::Named.encode(&delivery).unwrap(), b"\x82\xa6actors\xa1a\xa6serial\x03");

@@ -8,7 +8,8 @@ use crate::{MapError, Why};
 /// Why a command has no reply.
 ///
 /// With the feature `router` or `admin`, it is also a response of axum: 503 if the command has not run and may be repeated, 502 if
-/// it may have run, 400 for an invalid key, and 500 for a mistake of the program. The response has no texts of the application.
+/// it may have run, 409 if the actor has refused it, 400 for an invalid key or size, and 500 for a mistake of the program.
+/// The response has no texts of the application.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum LiveError {
@@ -99,6 +100,7 @@ mod response {
                     "unknown_command",
                     "The application does not know this command.",
                 ),
+                Self::Refused(_) => (StatusCode::CONFLICT, "refused", "The application has refused the command."),
                 Self::Busy | Self::MailboxFull | Self::TooManyTasks => {
                     (StatusCode::SERVICE_UNAVAILABLE, "busy", "The application is too busy at the moment.")
                 }

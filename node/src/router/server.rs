@@ -90,7 +90,7 @@ pub enum ServeError {
     #[error("no other member has taken over all values of this node")]
     NotHandedOver,
     /// The result of [`Swimring::leave`].
-    #[error("the node has left, but {} actors have not saved or calls were cut off; its log says why", .0.own + .0.of_others)]
+    #[error("the node has left with unsaved actors or unfinished calls ({} in all); a `tracing` subscriber shows why", .0.own + .0.of_others)]
     Unfinished(Unfinished),
 }
 

@@ -8,10 +8,10 @@ use std::time::Duration;
 use axum::extract::Path;
 use axum::{Router, routing::post};
 use serde_json::{Value, json};
-use swimring::server::admin::AdminAddress;
 use swimring::router::ServeError;
+use swimring::server::admin::AdminAddress;
+use swimring::{Activation, Builder, Effect, Encoding, Live, Map, Method, Preset, Store};
 use tokio_util::sync::CancellationToken;
-use swimring::{Activation, Live, Builder, Effect, Encoding, Map, Method, Preset, Store};
 
 use crate::harness::example::{Example, program};
 use crate::harness::{Process, TIMEOUT, Testbed, eventually, http_request, run, text};
@@ -256,5 +256,5 @@ async fn serve_finishes_its_requests_before_the_actors_end_and_reports_a_failed_
     assert!(matches!(ended, Err(ServeError::Unfinished(left)) if left.own == 1), "{ended:?}");
     let responses = client.join().unwrap();
     assert!(!text(&responses[0].body).contains("secret"));
-    assert_eq!(responses.map(|response| response.status), [503, 502, 200]);
+    assert_eq!(responses.map(|response| response.status), [409, 502, 200]);
 }

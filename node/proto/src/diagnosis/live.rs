@@ -4,6 +4,9 @@ use super::work::HANDOVER_MAX_S;
 use super::{Problem, Severity, Survey, duration, names, problem};
 use crate::member_report::{ActorTrouble, LiveReport, MemberReport, TroubleKind};
 
+/// A member whose first loads take so long stops a deploy. They would fail only after `Live::load_within`.
+const FIRST_LOAD_MAX_S: u64 = 2;
+
 impl Survey {
     pub(super) fn troubled_tasks(&self) -> Vec<Problem> {
         let of_members = self.reports().flat_map(|(member, report)| report.live.iter().map(move |live| (member, live)));
@@ -70,6 +73,10 @@ fn problems_of(member: &str, live: &LiveReport) -> Vec<Problem> {
             "a task blocks its thread, and its key waits for it. Move blocking code to a thread of its own",
         );
     }
+    if live.running == 0 && live.loading_s >= FIRST_LOAD_MAX_S {
+        let text = format!("no load of {} has ended at {member} for {}", live.name, duration(live.loading_s));
+        warn("live_not_loading", text, "check that its database answers before you restart another member");
+    }
     if live.stuck > 0 {
         let text = format!("{} at {member} took no command in the last 30 s", tasks(live.stuck as u64));
         warn(
@@ -124,6 +131,9 @@ mod tests {
             ..LiveReport::default()
         };
         assert!(problems_of("a", &moving).is_empty());
+        let hanging = LiveReport { loading: 1, loading_s: 2, ..moving.clone() };
+        assert_eq!(problems_of("a", &hanging)[0].kind, "live_not_loading");
+        assert!(problems_of("a", &LiveReport { running: 1, ..hanging }).is_empty());
         let troubled = LiveReport {
             running: 3,
             waited_s: 31,

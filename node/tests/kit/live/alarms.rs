@@ -46,6 +46,7 @@ impl Rings {
                     match &*key {
                         "fails" if self.count(&key) < 3 => return Err(LiveError::NoTask),
                         "repeats" if self.count(&key) < 3 => wake_after(&live, SECOND).await?,
+                        "slow" => sleep(20 * SECOND).await,
                         "poisoned" => return Err(LiveError::NoTask),
                         _ => {}
                     }
@@ -71,17 +72,17 @@ fn an_alarm_rings_until_it_is_answered_replaced_or_cancelled_and_leaves_nothing_
     crate::seeds([0]).run(async |sim| {
         let rings = Rings::start(&sim, "plan 2 ; nodes 2").await;
         let sleepers = sim.node(0).actors(SLEEPERS);
-        let keys = ["plain", "fails", "repeats", "poisoned", "cancelled", "postponed"];
+        let keys = ["plain", "fails", "repeats", "poisoned", "cancelled", "postponed", "slow"];
         for key in keys {
             sleepers.call(key, &Command::WakeAfter(10 * SECOND)).await.unwrap();
         }
         sleepers.call("cancelled", &Command::Cancel).await.unwrap();
         sleepers.call("postponed", &Command::WakeAfter(30 * SECOND)).await.unwrap();
         sleep(10 * SECOND + SECOND / 2).await;
-        assert_eq!(keys.map(|key| rings.count(key)), [1, 1, 1, 1, 0, 0]);
+        assert_eq!(keys.map(|key| rings.count(key)), [1, 1, 1, 1, 0, 0, 1]);
         sleepers.cancel_alarm("poisoned").await.unwrap();
         sleep(30 * SECOND).await;
-        assert_eq!(keys.map(|key| rings.count(key)), [1, 3, 3, 1, 0, 1]);
+        assert_eq!(keys.map(|key| rings.count(key)), [1, 3, 3, 1, 0, 1, 1]);
 
         let stored: Map<str, ()> = sim.node(0).map("sleepers.wake");
         for key in keys {
