@@ -192,7 +192,8 @@ pub struct LiveReport {
     pub waited_s: u64,
     pub loading: usize,
     /// For how long the oldest of these has loaded.
-    pub loading_s: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub loading_s: Option<u64>,
     pub stopping: usize,
     /// Tasks that cannot be aborted, because they block their threads.
     pub overdue: usize,

@@ -73,8 +73,10 @@ fn problems_of(member: &str, live: &LiveReport) -> Vec<Problem> {
             "a task blocks its thread, and its key waits for it. Move blocking code to a thread of its own",
         );
     }
-    if live.running == 0 && live.loading_s >= FIRST_LOAD_MAX_S {
-        let text = format!("no load of {} has ended at {member} for {}", live.name, duration(live.loading_s));
+    if live.running == 0
+        && let Some(seconds @ FIRST_LOAD_MAX_S..) = live.loading_s
+    {
+        let text = format!("no load of {} has ended at {member} for {}", live.name, duration(seconds));
         warn("live_not_loading", text, "check that its database answers before you restart another member");
     }
     if live.stuck > 0 {
@@ -131,7 +133,7 @@ mod tests {
             ..LiveReport::default()
         };
         assert!(problems_of("a", &moving).is_empty());
-        let hanging = LiveReport { loading: 1, loading_s: 2, ..moving.clone() };
+        let hanging = LiveReport { loading: 1, loading_s: Some(2), ..moving.clone() };
         assert_eq!(problems_of("a", &hanging)[0].kind, "live_not_loading");
         assert!(problems_of("a", &LiveReport { running: 1, ..hanging }).is_empty());
         let troubled = LiveReport {

@@ -367,7 +367,7 @@ impl<L: Posted> KeyTasks<L> {
             waits_for: awaited.map(|member| member.record.profile().name.to_string()).collect(),
             waited_s: longest(Stage::Claimed).max(longest(Stage::Free)).max(longest(Stage::Called)).as_secs(),
             loading: count(Stage::Loading),
-            loading_s: longest(Stage::Loading).as_secs(),
+            loading_s: self.table.first(Stage::Loading).map(|(since, _)| now.since(since).as_secs()),
             stopping: count(Stage::Closing) + count(Stage::Saving),
             overdue: if longest(Stage::Aborted) >= OVERDUE_AFTER { count(Stage::Aborted) } else { 0 },
             tasks_max: self.limits.tasks,
