@@ -12,6 +12,7 @@ use super::join::split_rows;
 use super::purpose::Purpose;
 use super::{Membership, Timer};
 use crate::codec::Blob;
+use crate::roster::Admitted;
 use crate::wire::{Message, RANGES_MAX, ROWS_MAX, Range, RowBody, SUMMARIES_MAX, Summary};
 use crate::{Incarnation, Instant, Member, NodeId, Peer, Record, State};
 
@@ -428,8 +429,10 @@ impl Membership {
     fn on_absent_row(&mut self, now: Instant, from: Peer, row: &RowBody) {
         let Some(member) = self.roster.present(row.id) else {
             // The member is not present here either. Of the two states, the more final one is kept.
-            if self.is_plausible(now, row.id, row.incarnation) {
-                self.roster.admit_state(now, row.id, row.state, row.incarnation);
+            if self.is_plausible(now, row.id, row.incarnation)
+                && let Admitted::Changed(_) = self.roster.admit_state(now, row.id, row.state, row.incarnation)
+            {
+                self.forget_lease(row.id);
             }
             return;
         };
