@@ -1,13 +1,12 @@
 //! Orderly starts, restarts and stops: `swimring status` finds no problem, and `events` lists each of them.
 
-use std::net::UdpSocket;
 use std::time::Duration;
 
 use rustix::process::Signal;
 use serde_json::Value;
 
 use crate::harness::http::Wire;
-use crate::harness::{Node, TIMEOUT, Testbed, eventually, text, wait_for_agreement};
+use crate::harness::{Node, TIMEOUT, Testbed, eventually, free_udp_address, text, wait_for_agreement};
 use crate::incidents::{status, wait_for_first_line, wait_until_healthy};
 
 /// Starts a node at an address, with the same seeds as all others.
@@ -17,8 +16,7 @@ fn start(testbed: &Testbed, name: &str, seeds: &[String], listen: &str) -> Node 
 
 /// So many addresses that were free a moment ago.
 fn addresses<const COUNT: usize>() -> [String; COUNT] {
-    let sockets = [(); COUNT].map(|()| UdpSocket::bind("127.0.0.1:0").expect("a port is free"));
-    sockets.map(|socket| socket.local_addr().expect("the socket is bound").to_string())
+    [(); COUNT].map(|()| free_udp_address().to_string())
 }
 
 /// What `swimring events` tells of a member, as words.

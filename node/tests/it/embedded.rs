@@ -1,7 +1,7 @@
 //! Operates nodes inside an application with the `swimring` command: the example `embedded`, and nodes in this process.
 
 use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::process::{Command, Output};
 use std::time::Duration;
 
@@ -120,7 +120,7 @@ fn an_operator_looks_into_a_map_through_any_node() {
 #[test]
 fn at_a_tcp_port_the_dashboard_is_open_and_maps_need_the_token() {
     let testbed = Testbed::new();
-    let free = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+    let free = crate::harness::free_tcp_address().to_string();
     let mut a = Instance::start(&testbed, "a", &[("SWIMRING_ADMIN", &free)]);
     a.admin = vec!["--admin".into(), free.clone()];
     a.enter("t7", "riding");

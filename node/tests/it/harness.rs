@@ -3,7 +3,7 @@
 //! `node/benches/processes.rs` includes this file, and finds its modules only by their explicit paths.
 
 use std::net::{SocketAddr, TcpListener, UdpSocket};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 
 pub(crate) use self::http::http_request;
@@ -57,13 +57,25 @@ pub(crate) async fn in_time<T>(event: impl Future<Output = T>) -> T {
     tokio::time::timeout(TIMEOUT, event).await.expect("it happens in time")
 }
 
-/// An address that was free a moment ago.
+/// A free port with a free one after it. Both are below those that the system gives to other tests.
+pub(crate) fn free_port_pair() -> u16 {
+    static TRIED: AtomicU16 = AtomicU16::new(0);
+    let first = 20_000 + (std::process::id() % 25) as u16 * 400;
+    let is_free = |port| TcpListener::bind(("127.0.0.1", port)).is_ok() && UdpSocket::bind(("127.0.0.1", port)).is_ok();
+    loop {
+        let port = first + TRIED.fetch_add(2, Ordering::Relaxed);
+        if is_free(port) && is_free(port + 1) {
+            return port;
+        }
+    }
+}
+
 pub(crate) fn free_tcp_address() -> SocketAddr {
-    TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr()).expect("a port is free")
+    SocketAddr::from(([127, 0, 0, 1], free_port_pair()))
 }
 
 pub(crate) fn free_udp_address() -> SocketAddr {
-    UdpSocket::bind("127.0.0.1:0").and_then(|free| free.local_addr()).expect("a port is free")
+    SocketAddr::from(([127, 0, 0, 1], free_port_pair()))
 }
 
 /// Tells the threads of a test to end, also if the test panics.

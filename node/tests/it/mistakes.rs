@@ -8,12 +8,9 @@ use std::process::Stdio;
 use swimring_runtime::options::variables;
 
 use crate::harness::process::outcome;
-use crate::harness::{Node, TIMEOUT, Testbed, eventually, http_request, run, swimring, text, wait_for_agreement};
-
-fn free_port() -> u16 {
-    let free = UdpSocket::bind("127.0.0.1:0").and_then(|socket| socket.local_addr()).expect("a port is free");
-    free.port()
-}
+use crate::harness::{
+    Node, TIMEOUT, Testbed, eventually, free_udp_address, http_request, run, swimring, text, wait_for_agreement,
+};
 
 /// Starts a node with these environment variables, and without `--seed`.
 fn start_with_variables(testbed: &Testbed, name: &str, variables: &[(&str, &str)]) -> Node {
@@ -67,7 +64,7 @@ fn a_node_with_an_empty_seed_that_expects_others_waits_until_one_arrives() {
 fn seeds_can_be_separated_by_commas_spaces_or_line_breaks() {
     let testbed = Testbed::new();
     let a = testbed.start("a", &[]);
-    let unused_address = UdpSocket::bind("127.0.0.1:0").and_then(|socket| socket.local_addr()).expect("a port is free");
+    let unused_address = free_udp_address();
     let lists = [format!("{} {unused_address}", a.gossip), format!("{unused_address},\n{}\n", a.gossip)];
     let joined = [("b", &lists[0]), ("c", &lists[1])].map(|(name, list)| {
         let node = start_with_variables(&testbed, name, &[("SWIMRING_SEED", list)]);
@@ -252,7 +249,7 @@ fn the_error_for_a_port_in_use_mentions_that_a_node_needs_two_ports() {
 fn a_seed_of_the_wrong_address_family_is_reported() {
     let testbed = Testbed::new();
     testbed.issue("ca", "a", "a", "2");
-    let listen = format!("127.0.0.1:{}", free_port());
+    let listen = free_udp_address().to_string();
     let seeds = [listen.clone(), "[::1]:7946".to_owned()];
     let node = testbed.start_with("a", "a", &seeds, &["--listen", &listen]).expect("the node starts");
     node.wait_for_log("this address is IPv6, and this node listens on IPv4 only");

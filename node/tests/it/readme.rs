@@ -1,18 +1,16 @@
 //! Runs the commands of README.md and docs/start.md in a shell, with the programs that are already built and with free ports.
 
 use std::fs::{self, File};
-use std::net::{TcpListener, UdpSocket};
 use std::os::unix::fs::symlink;
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
-use std::sync::atomic::{AtomicU16, Ordering};
 
 use rustix::process::{Pid, Signal, kill_process_group};
 use tempfile::{NamedTempFile, TempDir};
 
 use crate::harness::example::program;
-use crate::harness::{PROGRAM, TIMEOUT, eventually, wait_until};
+use crate::harness::{PROGRAM, TIMEOUT, eventually, free_port_pair, wait_until};
 
 const README: &str = include_str!("../../../README.md");
 const START: &str = include_str!("../../../docs/start.md");
@@ -46,19 +44,6 @@ fn section(title: &str) -> &'static str {
 fn blocks(text: &'static str, language: &str) -> Vec<&'static str> {
     let fenced = text.split("```").skip(1).step_by(2);
     fenced.filter_map(|block| block.strip_prefix(language)?.strip_prefix('\n')).collect()
-}
-
-/// A free port with a free one after it. Both are below those that the system gives to other tests.
-fn free_port_pair() -> u16 {
-    static TRIED: AtomicU16 = AtomicU16::new(0);
-    let first = 20_000 + (std::process::id() % 100) as u16 * 100;
-    let is_free = |port| TcpListener::bind(("127.0.0.1", port)).is_ok() && UdpSocket::bind(("127.0.0.1", port)).is_ok();
-    loop {
-        let port = first + TRIED.fetch_add(2, Ordering::Relaxed);
-        if is_free(port) && is_free(port + 1) {
-            return port;
-        }
-    }
 }
 
 /// A reader's machine: a home directory with the programs in `bin`, and an empty directory for the `clone`.
