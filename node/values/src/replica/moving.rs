@@ -25,6 +25,7 @@ use self::copies::AwaitedCopies;
 use self::delays::FirstDeadlines;
 use self::guesses::Guesses;
 use self::holders::KnownHolders;
+use self::intake::Intake;
 use self::majority::Majority;
 pub use self::merging::Merger;
 use self::outdated::OutdatedBases;
@@ -50,6 +51,7 @@ mod group_set;
 mod guesses;
 mod hold_off;
 mod holders;
+mod intake;
 mod majority;
 mod merging;
 pub mod message;
@@ -94,6 +96,7 @@ pub(super) struct Moving<W> {
     pub(super) transfers: Transfers,
     incomplete: IncompleteAnswers,
     pulled_repairs: PulledRepairs,
+    intake: Intake,
     /// Until then, a store that has taken its files is about to prefill.
     prefill_expected_until: Instant,
     /// Whether another node waits for more saved values, and so do the claims of this one.
@@ -124,6 +127,7 @@ impl<W> Moving<W> {
             transfers: Transfers::default(),
             incomplete: IncompleteAnswers::default(),
             pulled_repairs: PulledRepairs::default(),
+            intake: Intake::default(),
             prefill_expected_until: Instant::ORIGIN,
             awaits_files: false,
             outages: Self::no_outages(config),

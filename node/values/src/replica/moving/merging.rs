@@ -123,6 +123,7 @@ impl<W> Moving<W> {
     fn take_newer(&mut self, now: Instant, stored: &mut Stored<W>, change: Change) -> Result<(), Full> {
         let key_hash = change.place;
         stored.take(now, change)?;
+        self.intake.note_taken(now, stored);
         stored.release_watchers(key_hash);
         Ok(())
     }

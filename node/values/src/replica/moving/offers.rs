@@ -218,10 +218,12 @@ impl<W> Moving<W> {
             // The answer to a copy that is on its way would say that the process has the entry, after it was told to drop it.
             // The copy of a sibling would arrive alone.
             let is_sent = in_flight.contains(&Family::of(entry));
+            let is_only_owner = holders.is_empty() && entry.copies() > 0;
+            let awaits_disk = is_only_owner && self.intake.awaits_disk(now, stored);
             if holders.contains(&from.node) {
                 verdicts.push(Verdict::Keep);
                 self.note_confirmed(now, stored, VersionRef { group, key, version: *version }, peer);
-            } else if is_copied && !is_sent {
+            } else if is_copied && !is_sent && !awaits_disk {
                 verdicts.push(Verdict::Drop);
                 if let Some(entry) = stored.entries.by_number(group.into(), key) {
                     entry.forget_at(peer);
