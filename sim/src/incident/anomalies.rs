@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::history::{Found, History, NodeState, Operation, Period, Process, Snapshot, Volume, overlap};
+use super::history::{Found, History, NodeState, Nodes, Operation, Period, Process, Snapshot, Volume, overlap};
 use super::script::{Kind, Verb};
 use super::settings::lifetime;
 
@@ -219,7 +219,18 @@ impl KeyHistory<'_> {
             })
         };
         let callers = snapshots.last().and_then(|last| last.nodes.get(earlier.node).zip(last.nodes.get(later.node)));
-        snapshots.iter().all(is_dead) && callers.is_some_and(|(one, other)| one.present.is_disjoint(&other.present))
+        let is_other_side = |(one, other): (&NodeState, &NodeState)| {
+            one.present.is_disjoint(&other.present) && !self.has_changed_sides(earlier, &snapshots[0], &other.present)
+        };
+        snapshots.iter().all(is_dead) && callers.is_some_and(is_other_side)
+    }
+
+    /// Whether a node that has stored a write under epochs has taken it to this side, which then knows of it.
+    fn has_changed_sides(&self, write: &Operation, then: &Snapshot, side: &Nodes) -> bool {
+        let caller = &then.nodes[write.node];
+        let Some((ring, key)) = caller.ring_of_epoch.or(caller.ring).zip(write.key) else { return false };
+        let has_joined = |holder: &usize| caller.present.contains(holder) && side.contains(holder);
+        caller.era.is_some() && self.history.rings[ring][key].iter().any(has_joined)
     }
 
     fn found_by(&self, reader: usize) -> &[usize] {

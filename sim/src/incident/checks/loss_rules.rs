@@ -202,7 +202,9 @@ impl<'a> Case<'a> {
         } else if all_holders(&is_gone) || self.is_saved_by_no_node() {
             Some(Rule::LastSecond)
         } else {
-            let is_in_gap = self.reader.is_in_gap && all_holders(&|holder| is_gone(holder) || is_away(holder));
+            let is_only_hidden = |holder| !self.miss.is_loss && self.has_crashed_as_new_holder(holder);
+            let cannot_serve = |holder| is_gone(holder) || is_away(holder) || is_only_hidden(holder);
+            let is_in_gap = self.reader.is_in_gap && all_holders(&cannot_serve);
             (is_in_gap && may_serve_in_gap).then_some(Rule::Gap)
         }
     }
@@ -282,6 +284,13 @@ impl<'a> Case<'a> {
         let saved_by = self.write.time.end + SAVED_WITHIN + 2 * slow_disks::sync_time(self.run, &self.write.time);
         let has_crashed_before = self.run.lost_in(&(self.write.time.start..saved_by)).contains(&holder);
         !self.run.settings.syncs && has_crashed_before
+    }
+
+    /// Whether the key had moved to a node within the last second before its crash.
+    fn has_crashed_as_new_holder(&self, holder: usize) -> bool {
+        let mut crashes = self.run.ends_in(&self.unseen).filter(|end| end.node == holder && end.is_loss);
+        let was_elsewhere = |at| self.run.holders_in(&(at..at), self.key).iter().all(|then| !then.contains(&holder));
+        !self.run.settings.syncs && crashes.any(|crash| was_elsewhere(crash.at.saturating_sub(SAVED_WITHIN)))
     }
 
     /// While a holder is silent, the owner puts the copy at any other node.

@@ -114,6 +114,16 @@ fn a_write_just_after_a_failover_is_lost_only_if_all_other_nodes_crash_too() {
 }
 
 #[test]
+fn a_gap_hides_a_value_from_a_restarted_holder_only_if_that_had_just_got_it() {
+    let read_after_crash_at = |second| {
+        let moved = Story::of(SAVING).crash(&[N1]).settle().at(5).update(N2, "a").at(10).start(&[N1]).settle();
+        moved.at(second).crash(HOLDERS).start(&[N1]).settle().at(20).read(N1, "").in_gap().read(N1, "a")
+    };
+    read_after_crash_at(11).assert_allowed_by(Rule::Gap);
+    read_after_crash_at(13).assert_violates(Property::ReadsAreFresh);
+}
+
+#[test]
 fn a_crash_of_all_nodes_loses_only_the_last_second() {
     let restarted = || Story::of(SAVING).at(8).update(N1, "a").at(10).update(N1, "ab").restart(ALL).at(20);
     restarted().read(N1, "a").assert_allowed_by(Rule::LastSecond);
