@@ -59,6 +59,7 @@ impl Default for LinkLimits {
 #[derive(Debug)]
 struct Pending<T> {
     on: ConnId,
+    sent: Instant,
     deadline: Instant,
     duplex: bool,
     token: T,
@@ -276,6 +277,13 @@ impl<T, B: AsRef<[u8]> + Clone> Link<T, B> {
     pub fn is_stalled(&self, now: Instant) -> bool {
         let waits_for_dial = || self.unconnected_since.is_some_and(|since| now.since(since) >= REMINDED_AFTER);
         self.conns.first().map_or_else(waits_for_dial, Connection::ignores_reminders)
+    }
+
+    /// A connection on which a call has waited a while for its answer.
+    #[doc(hidden)]
+    pub fn connection_with_late_call(&self, now: Instant) -> Option<ConnId> {
+        let oldest = self.pending.values().find(|pending| !pending.duplex)?;
+        (now.since(oldest.sent) >= 2 * ASKED_AFTER).then_some(oldest.on)
     }
 
     /// Whether the other process reads its answers too slowly. Its calls are then refused.

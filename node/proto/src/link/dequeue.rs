@@ -92,7 +92,8 @@ impl<T, B: AsRef<[u8]> + Clone> Link<T, B> {
             context: Slice(call.payload.context.as_ref()),
         };
         Frame::Call(header).encode_head(call.payload.body.as_ref().len(), out);
-        self.pending.insert(seq, Pending { on: conn, deadline: call.deadline, duplex: call.payload.duplex, token });
+        self.pending
+            .insert(seq, Pending { on: conn, sent: now, deadline: call.deadline, duplex: call.payload.duplex, token });
         self.called_since_compared = true;
         self.after_step();
         call.payload

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use swimring_membership::{Instance, Instant};
+use swimring_proto::view::View;
 use tokio::sync::Notify;
 
 use super::peer_link::PeerLink;
@@ -116,6 +117,9 @@ fn check_link(calls: &Arc<Calls>, now: Instant, process: Instance, link: &PeerLi
     }
     let has_lost_attempts = !overdue.lost.is_empty();
     PeerLink::report(overdue, || Report::Late);
+    // Its keys have other owners by now. It may still be heard, if only the way to it is blocked.
+    let is_dropped = is_dropped_as_silent(&calls.view(), process);
+    let silent = silent.or_else(|| is_dropped.then(|| link.lock().connection_with_late_call(now))?);
     if let Some(silent) = silent {
         calls.close_silent(link, silent);
     }
@@ -123,4 +127,10 @@ fn check_link(calls: &Arc<Calls>, now: Instant, process: Instance, link: &PeerLi
         calls.connections.close_finished(link);
     }
     next_check
+}
+
+/// Whether the present epoch has begun because this owner did not answer.
+fn is_dropped_as_silent(view: &View, process: Instance) -> bool {
+    let lists = view.agreement().and_then(|agreement| agreement.lists.as_ref());
+    lists.is_some_and(|lists| lists.silent() == Some(process.life))
 }
