@@ -66,6 +66,27 @@ pub fn decode_long_prefix<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<(T,
     Ok((body, &bytes[used..]))
 }
 
+/// The longest body of [`decode_huge`], in bytes.
+const HUGE_BODY_BYTES_MAX: usize = u32::MAX as usize;
+
+/// Like [`decode_long`], for bodies that may hold a whole collection. A short input cannot make it allocate more.
+#[doc(hidden)]
+pub fn decode_huge<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, Malformed> {
+    decode_huge_prefix(bytes).map(|(body, _appended)| body)
+}
+
+/// Like [`decode_huge`]. Returns the body with the remaining bytes.
+#[doc(hidden)]
+pub fn decode_huge_prefix<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<(T, &'a [u8]), Malformed> {
+    // The limit counts 8 bytes for each length, even if that takes only one.
+    if bytes.len() <= LONG_BODY_BYTES_MAX / 16 {
+        return decode_long_prefix(bytes);
+    }
+    let config = config::standard().with_limit::<HUGE_BODY_BYTES_MAX>();
+    let (body, used) = bincode::serde::borrow_decode_from_slice(bytes, config).map_err(|_| Malformed::Body)?;
+    Ok((body, &bytes[used..]))
+}
+
 /// Decodes a body that takes up all of `bytes`.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Malformed> {
     let (body, tail) = decode_prefix(bytes)?;

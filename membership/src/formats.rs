@@ -42,6 +42,8 @@ impl Formats {
     pub const TRANSFERS: Self = Self(4_096);
     /// Quick removal: the node expects that a member may be removed before its lease has ended.
     pub const QUICK_REMOVAL: Self = Self(8_192);
+    /// Queues: streams, collections of any length, blocking commands, Redis writes with ids, and batches with scripts.
+    pub const QUEUES: Self = Self(16_384);
 
     /// All formats that this release understands.
     pub const OWN: Self = Self(
@@ -58,7 +60,8 @@ impl Formats {
             | Self::JOBS.0
             | Self::LINEAGE.0
             | Self::TRANSFERS.0
-            | Self::QUICK_REMOVAL.0,
+            | Self::QUICK_REMOVAL.0
+            | Self::QUEUES.0,
     );
 
     /// Whether all formats in `others` are among these.

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::{Condvar, LazyLock, Mutex, MutexGuard};
+use std::sync::{Condvar, Mutex, MutexGuard, OnceLock};
 
 use tokio::sync::oneshot;
 
@@ -17,6 +17,8 @@ pub(super) enum Priority {
     /// Commands of other clients wait for it.
     Urgent,
     Normal,
+    /// It may take seconds, so it has threads of its own. They have the usual priority, or a busy machine would miss its deadline.
+    Apart,
 }
 
 struct Queue {
@@ -24,62 +26,65 @@ struct Queue {
     normal: VecDeque<Work>,
 }
 
-impl Queue {
-    fn push(&mut self, priority: Priority, work: Work) {
-        match priority {
-            Priority::Urgent => self.urgent.push_back(work),
-            Priority::Normal => self.normal.push_back(work),
+struct Pool {
+    niceness: Option<i32>,
+    queue: Mutex<Queue>,
+    has_work: Condvar,
+    /// How many threads have started.
+    threads: OnceLock<usize>,
+}
+
+static USUAL: Pool = Pool::new(Some(NICENESS));
+static APART: Pool = Pool::new(None);
+
+impl Pool {
+    const fn new(niceness: Option<i32>) -> Self {
+        let queue = Mutex::new(Queue { urgent: VecDeque::new(), normal: VecDeque::new() });
+        Self { niceness, queue, has_work: Condvar::new(), threads: OnceLock::new() }
+    }
+
+    fn start_threads(&'static self) -> usize {
+        let cpus = std::thread::available_parallelism().map_or(1, usize::from);
+        let start = |_| {
+            let thread = std::thread::Builder::new().name("swimring-scripts".into()).spawn(|| self.serve());
+            thread.inspect_err(|problem| tracing::warn!(%problem, "cannot start a thread for long scripts")).ok()
+        };
+        (0..(cpus / 2).max(1)).filter_map(start).count()
+    }
+
+    fn queue(&self) -> MutexGuard<'_, Queue> {
+        self.queue.lock().expect("nothing panics while it holds the lock")
+    }
+
+    fn next_work(&self) -> Work {
+        let mut queue = self.queue();
+        loop {
+            match queue.urgent.pop_front().or_else(|| queue.normal.pop_front()) {
+                Some(work) => return work,
+                None => queue = self.has_work.wait(queue).expect("nothing panics while it holds the lock"),
+            }
         }
     }
 
-    fn pop(&mut self) -> Option<Work> {
-        self.urgent.pop_front().or_else(|| self.normal.pop_front())
-    }
-}
-
-static QUEUE: Mutex<Queue> = Mutex::new(Queue { urgent: VecDeque::new(), normal: VecDeque::new() });
-static HAS_WORK: Condvar = Condvar::new();
-
-/// How many threads have started.
-static THREADS: LazyLock<usize> = LazyLock::new(|| {
-    let cpus = std::thread::available_parallelism().map_or(1, usize::from);
-    let start = |_| {
-        let thread = std::thread::Builder::new().name("swimring-scripts".into()).spawn(serve);
-        thread.inspect_err(|problem| tracing::warn!(%problem, "cannot start a thread for long scripts")).ok()
-    };
-    (0..(cpus / 2).max(1)).filter_map(start).count()
-});
-
-fn queue() -> MutexGuard<'static, Queue> {
-    QUEUE.lock().expect("nothing panics while it holds the lock")
-}
-
-fn next_work() -> Work {
-    let mut queue = queue();
-    loop {
-        match queue.pop() {
-            Some(work) => return work,
-            None => queue = HAS_WORK.wait(queue).expect("nothing panics while it holds the lock"),
+    fn serve(&self) {
+        // Other systems would lower the priority of the whole process.
+        if cfg!(target_os = "linux")
+            && let Some(niceness) = self.niceness
+            && let Err(problem) = rustix::process::setpriority_process(None, niceness)
+        {
+            tracing::debug!(%problem, "long scripts run with the priority of everything else");
         }
-    }
-}
-
-fn serve() {
-    // Other systems would lower the priority of the whole process.
-    if cfg!(target_os = "linux")
-        && let Err(problem) = rustix::process::setpriority_process(None, NICENESS)
-    {
-        tracing::debug!(%problem, "long scripts run with the priority of everything else");
-    }
-    loop {
-        // The panic is in the log, and the caller gets `None`.
-        _ = catch_unwind(AssertUnwindSafe(next_work()));
+        loop {
+            // The panic is in the log, and the caller gets `None`.
+            _ = catch_unwind(AssertUnwindSafe(self.next_work()));
+        }
     }
 }
 
 /// Runs `work` once a thread is free, unless the caller has stopped waiting by then. `None`: it has panicked, or there are no threads.
 pub(super) async fn run<T: Send + 'static>(priority: Priority, work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
-    if *THREADS == 0 {
+    let pool = if matches!(priority, Priority::Apart) { &APART } else { &USUAL };
+    if *pool.threads.get_or_init(|| pool.start_threads()) == 0 {
         return None;
     }
     let (sender, result) = oneshot::channel();
@@ -88,7 +93,10 @@ pub(super) async fn run<T: Send + 'static>(priority: Priority, work: impl FnOnce
             _ = sender.send(work());
         }
     };
-    queue().push(priority, Box::new(work));
-    HAS_WORK.notify_one();
+    match priority {
+        Priority::Urgent => pool.queue().urgent.push_back(Box::new(work)),
+        Priority::Normal | Priority::Apart => pool.queue().normal.push_back(Box::new(work)),
+    }
+    pool.has_work.notify_one();
     result.await.ok()
 }

@@ -15,6 +15,7 @@ use tokio::sync::{Mutex, Semaphore};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+pub use self::direct::DirectClient;
 use self::list::{Clients, Stage};
 pub use self::passwords::Passwords;
 use self::session::Session;
@@ -23,7 +24,10 @@ use crate::counts;
 use crate::node::Redis;
 
 mod backlog;
+mod blocked;
+mod calling;
 mod connection;
+mod direct;
 mod info;
 mod keyed;
 mod list;
@@ -33,6 +37,7 @@ mod passwords;
 mod pubsub;
 mod quota;
 pub(super) mod renames;
+pub(super) mod repeating;
 mod scripts;
 mod session;
 pub(super) mod sharing;

@@ -2,6 +2,8 @@
 //!
 //! The client's node splits commands by key, and sends each part to the owner. There, [`run::Database`] runs it.
 
+mod bit_fields;
+pub(crate) mod blocking;
 mod collections;
 pub(crate) mod expiry;
 pub(crate) mod gaps;
@@ -20,6 +22,7 @@ pub mod run;
 mod sets;
 mod sorted_sets;
 pub mod split;
+pub(crate) mod streams;
 mod strings;
 pub mod table;
 
@@ -48,6 +51,13 @@ pub fn database_of(number: &[u8]) -> Result<u8, Reply> {
 /// Refuses a key that is empty or too long.
 pub(crate) fn check_key(key: &[u8]) -> Result<(), Reply> {
     if (1..=KEY_BYTES_MAX).contains(&key.len()) { Ok(()) } else { Err(Reply::error("a key has 1 to 1,024 bytes")) }
+}
+
+/// How errors about keys with different key hashes end.
+pub(crate) const SAME_TAG_ADVICE: &str = "give the keys the same {tag}, for example with a key prefix such as {jobs}";
+
+pub(crate) fn cross_slot() -> Reply {
+    Reply::Error(format!("CROSSSLOT Keys in request don't hash to the same slot: {SAME_TAG_ADVICE}"))
 }
 
 /// The part of a key that decides where the key lives: between the first `{` and the next `}`, if there is something.

@@ -6,7 +6,9 @@ use crate::channels::interest::Summary;
 use crate::channels::{PubSubRequest, PubSubResponse};
 use crate::clients::renames::Transfer;
 use crate::keyspace::Keyspace;
-use crate::service::Batch;
+use crate::service::{Batch, Tickets};
+use crate::transfer::parcels::Slip;
+use crate::waiting::Waiter;
 
 /// Panics if a decoder does, or if a message changes in a round trip.
 pub fn check_decoders(input: &[u8]) {
@@ -14,6 +16,9 @@ pub fn check_decoders(input: &[u8]) {
     assert_round_trip::<Batch<'_>>(input, buffer);
     assert_round_trip::<(PubSubRequest<'_>, bool)>(input, buffer);
     assert_round_trip::<(PubSubResponse, Option<Summary>)>(input, buffer);
+    assert_round_trip::<Tickets>(input, buffer);
+    assert_round_trip::<Slip>(input, buffer);
+    assert_round_trip::<Waiter>(input, buffer);
     assert_round_trip::<Transfer>(input, buffer);
     assert_round_trip::<Keyspace>(input, buffer);
 }

@@ -35,3 +35,5 @@ mod scripts;
 pub mod service;
 #[cfg(feature = "clients")]
 pub mod transfer;
+#[cfg(feature = "clients")]
+mod waiting;

@@ -17,6 +17,7 @@ use crate::commands::split::Command;
 mod json;
 mod libraries;
 mod meter;
+mod msgpack;
 mod strings;
 mod values;
 

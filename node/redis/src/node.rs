@@ -6,14 +6,18 @@ use swimring_runtime::calls::Calls;
 use swimring_runtime::host::{Host, Prepared};
 use swimring_values::node::Values;
 use swimring_values::store::Store;
+use swimring_values::watches::{Streams, Subject};
 
 use crate::channels::{self, Channels};
 use crate::clients::renames;
+use crate::clients::repeating::WriteIds;
 use crate::clients::sharing::Sharing;
 use crate::clients::statistics::Statistics;
 use crate::keyspace::{self, CachedKeyspace};
 use crate::known_scripts::{self, KnownScripts};
+use crate::transfer::parcels::{self, Parcels};
 use crate::transfer::{export, import};
+use crate::waiting::{self, Waiter};
 use crate::{key_listing, service};
 
 /// What the Redis clients of one node share.
@@ -24,6 +28,9 @@ pub(crate) struct Common {
     pub(crate) scripts: Arc<KnownScripts>,
     /// The commands that wait for a call to their owner.
     pub(crate) sharing: Sharing,
+    pub(crate) write_ids: WriteIds,
+    pub(crate) waiters: Streams<Waiter>,
+    pub(crate) parcels: Parcels,
     pub(crate) statistics: Statistics,
     /// The last count of this node's keys.
     pub(crate) own_keys: Arc<CachedKeyspace>,
@@ -41,12 +48,17 @@ impl RedisSetup {
         node.add_service(channels::SERVICE, channels::service(Arc::clone(&common.channels)));
         node.add_service(known_scripts::SERVICE, known_scripts::service(Arc::clone(&common.scripts)));
         if let Some(store) = store {
-            node.add_service(service::SERVICE, service::service(store.clone(), Arc::clone(&common.channels)));
+            node.add_service(
+                service::SERVICE,
+                service::service(store.clone(), Arc::clone(&common.channels), Arc::clone(&common.scripts)),
+            );
+            node.add_stream_service(Waiter::SERVICE, waiting::service(store.clone()));
             node.add_service(key_listing::SERVICE, key_listing::service(store.clone()));
             node.add_service(renames::SERVICE, renames::service(store.clone()));
             node.add_service(keyspace::SERVICE, keyspace::service(store.clone(), Arc::clone(&common.own_keys)));
-            node.add_service(export::SERVICE, export::service(store.clone()));
-            node.add_service(export::holders::SERVICE, export::holders::service(store.clone()));
+            node.add_service(export::SERVICE, export::service(store.clone(), common.parcels.clone()));
+            node.add_service(export::holders::SERVICE, export::holders::service(store.clone(), common.parcels.clone()));
+            node.add_service(parcels::SERVICE, parcels::service(store.clone(), common.parcels.clone()));
             node.add_service(import::SERVICE, import::service(store.clone()));
         }
         Self(common)
@@ -71,6 +83,10 @@ impl Redis {
 
     pub(crate) fn calls(&self) -> &Arc<Calls> {
         self.values.calls()
+    }
+
+    pub(crate) fn has_queues(&self) -> bool {
+        self.store().is_some_and(Store::has_queues)
     }
 
     pub(crate) fn store(&self) -> Option<&Store> {

@@ -17,6 +17,7 @@ mod packed;
 mod reader;
 pub(crate) mod record;
 mod skipping;
+mod streams;
 #[cfg(test)]
 mod tests;
 mod writer;
@@ -105,7 +106,7 @@ pub struct Skipped {
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum Reason {
-    /// It is a stream.
+    /// It is a stream with consumer groups.
     Stream,
     /// It is an array.
     Array,
@@ -135,7 +136,7 @@ impl Reason {
     /// A name for scripts, and a text for people.
     pub fn describe(self) -> (&'static str, &'static str) {
         match self {
-            Self::Stream => ("stream", "Swimring has no streams"),
+            Self::Stream => ("stream", "streams cannot have consumer groups; use XGROUP DESTROY in Redis first"),
             Self::Array => ("array", "Swimring has no arrays"),
             Self::ModuleValue => ("module_value", "Swimring has no types of modules"),
             Self::ExpiringFields => ("expiring_fields", "fields of hashes cannot expire; use HPERSIST in Redis first"),
@@ -143,10 +144,12 @@ impl Reason {
             Self::Functions => ("functions", "Swimring has no libraries of functions"),
             Self::ModuleData => ("module_data", "settings and indexes of modules have no use in Swimring"),
             Self::KeyLength => ("key_length", "a key has 1 to 1,024 bytes"),
-            Self::ValueLength => ("value_length", "a value has at most 15 MiB"),
+            Self::ValueLength => ("value_length", "a value has at most 15 MiB, and a collection under --majority 2 GB"),
             Self::Database => ("database", "the databases are 0 to 15"),
             Self::Full => ("full", "the owner has no room; add nodes or raise their limits, and import again"),
-            Self::EarlierRelease => ("earlier_release", "a member runs 0.1.1 or earlier; upgrade it, and import again"),
+            Self::EarlierRelease => {
+                ("earlier_release", "a member runs a release that cannot store it; upgrade it, and import again")
+            }
         }
     }
 }

@@ -1,104 +1,95 @@
-//! Runs a script on copies of its keys, without the lock of the store. Its changes are stored in one step, if nothing else has changed
+//! Runs a [`Program`] on copies of its keys, without the lock of the store. Its changes are stored in one step, if nothing else has changed
 //! those keys meanwhile. Otherwise it runs again, while other commands on them wait.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use swimring_membership::Rng;
-use swimring_membership::codec::Slice;
-use swimring_ring::KeyHash;
+use swimring_membership::{Instant, Rng};
 use swimring_runtime::calls::CALL_TIMEOUT_MAX;
 use swimring_runtime::lock::Lock;
-use swimring_runtime::service::{HandlerError, Request};
+use swimring_runtime::service::HandlerError;
 use swimring_values::encode;
+use swimring_values::replica::stored::entries::Entry;
 use swimring_values::store::{Copied, Mode, Replica, Retry, Step, Store};
 
-use self::running::{RunResult, Running};
+pub(crate) use self::program::Program;
+use self::running::{Attempt, Ending, RunResult, Running};
 use self::turns::Turns;
-use self::workspace::Transaction;
 use super::background::{self, Priority};
 use super::channels::{Channels, Message};
-use super::lua::{self, Interpreter, Limits};
-use super::service::Batch;
+use super::lua::{self, Limits};
 use crate::commands::gaps::may_be_missing;
 use crate::commands::reply::Reply;
 use crate::commands::run::full;
-use crate::commands::{header, parser};
+use crate::commands::{header, stored_key};
+use crate::known_scripts::KnownScripts;
+use crate::service::BatchReplies;
 
+mod program;
 mod running;
 mod turns;
 mod workspace;
 
-/// The limits of the first run, which holds up other calls. A script that exceeds them starts again in a background thread.
-const QUICK: Limits = Limits { time: Duration::from_millis(1), memory_bytes: 1 << 20 };
 /// Longer scripts skip the first run, because compiling them takes too long.
 const QUICK_TEXT_BYTES_MAX: usize = 64 << 10;
-/// The most that a script may use.
-const LONG: Limits = Limits { time: Duration::from_millis(100), memory_bytes: 64 << 20 };
+/// After so many steps on the thread of their call, other tasks run.
+const STEPS_AT_ONCE: usize = 8;
 
-/// A script and its input.
-pub(super) struct Script {
-    database: u8,
-    /// The time of day at the client's node.
-    unix_ms: i64,
-    /// The tag that all its keys have.
-    tag: Bytes,
-    key_hash: KeyHash,
-    text: Bytes,
-    keys: Vec<Bytes>,
-    arguments: Vec<Bytes>,
-    /// Where `math.random` begins.
-    seed: u64,
+const FAILED: &str = "the script has failed: the log of the node says why";
+
+/// Where a program runs. If one of its scripts exceeds the limits there, it starts again in the next tier.
+#[derive(Copy, Clone, PartialEq, Eq)]
+enum Tier {
+    /// On the thread of its call, where it holds up other calls.
+    Quick,
+    Background,
+    /// In threads that shorter scripts do not wait for. Its key hash is reserved, because a conflict would waste too much.
+    Longest,
 }
 
-impl Script {
-    /// The key that stands for the script in the node's load: its first one, or else its tag.
-    pub(super) fn main_key(&self) -> &[u8] {
-        self.keys.iter().find(|key| !key.is_empty()).unwrap_or(&self.tag)
+impl Tier {
+    /// For each script.
+    fn limits(self) -> Limits {
+        match self {
+            Self::Quick => Limits { time: Duration::from_millis(1), memory_bytes: 1 << 20 },
+            Self::Background => Limits { time: Duration::from_millis(100), memory_bytes: 64 << 20 },
+            Self::Longest => Limits { time: Duration::from_secs(2), memory_bytes: 64 << 20 },
+        }
+    }
+
+    fn next(self) -> Option<Self> {
+        match self {
+            Self::Quick => Some(Self::Background),
+            Self::Background => Some(Self::Longest),
+            Self::Longest => None,
+        }
     }
 }
 
-/// Runs scripts at the owner of their keys.
+/// Runs programs at the owner of their keys.
 pub(super) struct Runner {
     store: Store,
     channels: Arc<Channels>,
+    pub(super) scripts: Arc<KnownScripts>,
     turns: Turns,
-    /// Draws the seed of each script. Seeded by the node's `System` when the first script arrives.
+    /// Draws the seed of each program. Seeded by the node's `System` when the first one arrives.
     seeds: Lock<Option<Rng>>,
 }
 
-/// What became of the changes of a script.
+/// What became of the changes of a run.
 enum Commit {
     Stored,
-    /// Nothing has changed, and this is the answer.
-    Refused(Reply),
-    /// Another command has changed a key that the script has used, or the keys were not free.
+    /// Nothing has changed, and these are the replies.
+    Instead(BatchReplies),
+    /// Another command has changed a key that it has used, or the keys were not free.
     Conflict,
 }
 
 impl Runner {
-    pub(super) fn new(store: Store, channels: Arc<Channels>) -> Self {
-        Self { store, channels, turns: Turns::new(), seeds: Lock::default() }
-    }
-
-    /// The script in the batch of a request, if it is one: `EVAL text number-of-keys key... argument...`.
-    pub(super) fn script_in(&self, batch: &Batch<'_>, unix_ms: i64, request: &Request) -> Option<Script> {
-        let [command] = &*batch.commands else { return None };
-        let [Slice(b"EVAL"), text, count, rest @ ..] = &**command else { return None };
-        let count = usize::try_from(parser::number(count.0)?).ok()?;
-        let (keys, arguments) = rest.split_at_checked(count)?;
-        let share = |argument: &Slice<'_>| request.body.slice_ref(argument.0);
-        Some(Script {
-            database: batch.database,
-            unix_ms,
-            tag: request.key.clone(),
-            key_hash: request.hash,
-            text: share(text),
-            keys: keys.iter().map(share).collect(),
-            arguments: arguments.iter().map(share).collect(),
-            seed: self.draw_seed(),
-        })
+    pub(super) fn new(store: Store, channels: Arc<Channels>, scripts: Arc<KnownScripts>) -> Self {
+        Self { store, channels, scripts, turns: Turns::default(), seeds: Lock::default() }
     }
 
     fn draw_seed(&self) -> u64 {
@@ -107,74 +98,95 @@ impl Runner {
         seeds.get_or_insert_with(|| Rng::new(first_seed())).next_u64()
     }
 
-    /// Runs a script, and returns its encoded answer. Its messages are sent once its changes are stored.
-    pub(super) async fn run(self: &Arc<Self>, script: Script, request: &Request) -> Result<Step<Bytes>, HandlerError> {
-        let script = Arc::new(script);
-        let mut is_long = script.text.len() > QUICK_TEXT_BYTES_MAX;
-        let mut turn = None;
+    /// Returns the encoded [`BatchReplies`]. The messages of scripts are sent once the changes are stored.
+    pub(super) async fn run(self: &Arc<Self>, program: Program) -> Result<Step<Bytes>, HandlerError> {
+        let Step::Done((answer, copied, messages)) = self.run_until_stored(&Arc::new(program)).await? else {
+            return Ok(Step::Elsewhere);
+        };
+        finish(&self.store, &self.channels, copied, messages).await?;
+        Ok(Step::Done(answer))
+    }
+
+    async fn run_until_stored(
+        self: &Arc<Self>,
+        program: &Arc<Program>,
+    ) -> Result<Step<(Bytes, Copied, Vec<Message>)>, HandlerError> {
+        let is_long = program.scripts().any(|script| script.text.len() > QUICK_TEXT_BYTES_MAX);
+        let tier = if is_long { Tier::Background } else { Tier::Quick };
+        let mut attempt = Attempt { tier, seed: self.draw_seed(), refused: BTreeMap::new() };
+        // Scripts without keys share one key hash, and have nothing to do with each other.
+        let has_keys = program.scripts().any(|script| !script.keys.is_empty());
+        let _turn = if has_keys { Some(self.turns.take(program.request.hash).await) } else { None };
+        let mut reservation = None;
+        let mut has_conflicted = false;
         loop {
-            let priority = if turn.is_some() { Priority::Urgent } else { Priority::Normal };
-            let mode = if turn.is_some() { Mode::Reserved } else { Mode::Normal };
-            let done = if is_long { self.run_long(&script, priority).await } else { self.run_quick(&script) };
-            if done.is_cut_off && !is_long {
-                is_long = true;
+            if reservation.is_none() && (has_conflicted || has_keys && attempt.tier == Tier::Longest) {
+                // The commands that have waited for the previous reservation run first.
+                tokio::task::yield_now().await;
+                let Step::Done(reserved) = self.store.reserve(&program.request).await else {
+                    return Ok(Step::Elsewhere);
+                };
+                reservation = Some(reserved);
+            }
+            let mode = if reservation.is_some() { Mode::Reserved } else { Mode::Normal };
+            let done = self.run_once(program, &attempt, mode).await.ok_or(FAILED)?;
+            if let (Ending::Refused { is_cut_off: true, .. }, Some(next)) = (&done.ending, attempt.tier.next()) {
+                attempt.tier = next;
                 continue;
             }
-            let Step::Done((commit, copied)) = self.commit(request, mode, &done.transaction).await else {
+            let Step::Done((commit, copied)) = self.commit(program, mode, &done).await else {
                 return Ok(Step::Elsewhere);
             };
-            match commit {
-                Commit::Stored => {
-                    drop(turn);
-                    drop(done.transaction);
-                    finish(&self.store, &self.channels, copied, done.messages).await?;
-                    return Ok(Step::Done(done.answer));
+            match (commit, done.ending) {
+                (Commit::Instead(replies), _) => return Ok(Step::Done((encode(&replies), copied, Vec::new()))),
+                (Commit::Stored, Ending::Answer(answer, messages)) => {
+                    return Ok(Step::Done((answer, copied, messages)));
                 }
-                Commit::Refused(error) => return Ok(Step::Done(encode_answer(&error))),
-                // Lets the deadline of the call end the attempts.
-                Commit::Conflict if turn.is_some() => tokio::task::yield_now().await,
-                Commit::Conflict => {
-                    drop(done);
-                    let Step::Done(taken) = self.turns.take(&self.store, request).await else {
-                        return Ok(Step::Elsewhere);
-                    };
-                    turn = Some(taken);
+                (Commit::Stored, Ending::Refused { step, error, .. }) => {
+                    attempt.refused.insert(step, error);
+                    attempt.tier = tier;
                 }
+                (Commit::Conflict, _) => has_conflicted = true,
             }
+            // Lets the deadline of the call end the attempts.
+            tokio::task::yield_now().await;
         }
     }
 
-    fn run_quick(&self, script: &Script) -> RunResult {
-        Running::new(script, &self.store, &self.channels, QUICK).run(Interpreter::Shared)
-    }
-
-    /// Only this run can fail at a limit, so it gets an interpreter that no earlier script has used.
-    async fn run_long(self: &Arc<Self>, script: &Arc<Script>, priority: Priority) -> RunResult {
-        let runner = Arc::clone(self);
-        let script = Arc::clone(script);
-        let run = move || Running::new(&script, &runner.store, &runner.channels, LONG).run(Interpreter::Fresh);
-        background::run(priority, run)
-            .await
-            .unwrap_or_else(|| RunResult::without_effects(&failed(), Transaction::default()))
-    }
-
-    /// Also needed without changes: the script has read its keys one after another, perhaps before this node served them.
-    async fn commit(&self, request: &Request, mode: Mode, transaction: &Transaction) -> Step<(Commit, Copied)> {
-        let names = transaction.names();
-        let key_hash = request.hash;
-        let copies = self.store.copies();
-        let commit = |replica: &mut Replica, now| {
-            if names.iter().any(|name| replica.refuses(key_hash, name, copies)) {
-                Commit::Refused(may_be_missing())
-            } else if !transaction.is_current(replica, now, key_hash) {
-                Commit::Conflict
-            } else if transaction.apply(replica, now, key_hash, copies) {
-                Commit::Stored
-            } else {
-                Commit::Refused(full())
-            }
+    /// `None` after a panic.
+    async fn run_once(self: &Arc<Self>, program: &Arc<Program>, attempt: &Attempt, mode: Mode) -> Option<RunResult> {
+        let priority = match attempt.tier {
+            Tier::Quick => return Some(self.run_quick(program, attempt).await),
+            Tier::Background if mode == Mode::Reserved => Priority::Urgent,
+            Tier::Background => Priority::Normal,
+            Tier::Longest => Priority::Apart,
         };
-        match self.store.attempt(request, &names, mode, commit) {
+        let runner = Arc::clone(self);
+        let program = Arc::clone(program);
+        let attempt = attempt.clone();
+        let run = move || {
+            let mut running = Running::new(&program, &attempt, &runner.store, &runner.channels);
+            running.advance(program.steps.len());
+            running.finish()
+        };
+        background::run(priority, run).await
+    }
+
+    async fn run_quick(&self, program: &Program, attempt: &Attempt) -> RunResult {
+        let mut running = Running::new(program, attempt, &self.store, &self.channels);
+        while running.advance(STEPS_AT_ONCE) {
+            tokio::task::yield_now().await;
+        }
+        running.finish()
+    }
+
+    /// Also needed without changes: the run has read its keys one after another, perhaps before this node served them.
+    async fn commit(&self, program: &Program, mode: Mode, done: &RunResult) -> Step<(Commit, Copied)> {
+        let watched = program.watched.iter().map(|(key, _)| stored_key(program.database, key));
+        let others = Vec::from_iter(watched.chain(program.ticket.map(|ticket| ticket.id.key(program.request.hash))));
+        let names = Vec::from_iter(done.transaction.names().chain(others.iter().map(Vec::as_slice)));
+        let commit = |replica: &mut Replica, now| store(replica, now, program, done, self.store.copies());
+        match self.store.attempt(&program.request, &names, mode, commit) {
             Ok(done) => return Step::Done(done),
             Err(Retry::Elsewhere) => return Step::Elsewhere,
             Err(Retry::Waiting(free)) => _ = free.await,
@@ -185,9 +197,33 @@ impl Runner {
     }
 }
 
-/// Encodes the answer to a script as [`BatchReplies`](super::service::BatchReplies).
-fn encode_answer(answer: &Reply) -> Bytes {
-    encode(&Some([Some(answer)].as_slice()))
+fn store(replica: &mut Replica, now: Instant, program: &Program, done: &RunResult, copies: u8) -> Commit {
+    let RunResult { transaction, ending } = done;
+    let key_hash = program.request.hash;
+    let refuse = |error: Reply| Commit::Instead(Some(vec![Some(error); program.steps.len()]));
+    if transaction.names().any(|name| replica.refuses(key_hash, name, copies)) {
+        return refuse(may_be_missing());
+    }
+    if let Some(mut recalled) = program.ticket.and_then(|ticket| ticket.recall(replica, key_hash)) {
+        return Commit::Instead(Some(program.steps.iter().map(|_| Some(recalled.take_next())).collect()));
+    }
+    let version_of = |key| replica.get(now, key_hash, &stored_key(program.database, key)).map_or(0, Entry::version);
+    if program.watched.iter().any(|(key, version)| version_of(key) != *version) {
+        return Commit::Instead(None);
+    }
+    if !transaction.is_current(replica, now, key_hash) {
+        return Commit::Conflict;
+    }
+    let writes_before = replica.writes_so_far();
+    if !transaction.apply(replica, now, key_hash, copies) {
+        return refuse(full());
+    }
+    if let (Some(ticket), Ending::Answer(answer, messages)) = (program.ticket, ending)
+        && ticket.needs_receipt(replica.writes_so_far() != writes_before || !messages.is_empty())
+    {
+        replica.remember(now, key_hash, ticket.id, answer, copies);
+    }
+    Commit::Stored
 }
 
 /// Checks that a script compiles.
@@ -195,12 +231,8 @@ fn encode_answer(answer: &Reply) -> Bytes {
 /// # Errors
 /// The answer, if it is not.
 pub(crate) async fn check(text: Bytes) -> Result<(), Reply> {
-    let check = move || lua::check(header::parse(&text)?.script, LONG);
-    background::run(Priority::Normal, check).await.unwrap_or_else(|| Err(failed()))
-}
-
-fn failed() -> Reply {
-    Reply::error("the script has failed: the log of the node says why")
+    let check = move || lua::check(header::parse(&text)?.script, Tier::Background.limits());
+    background::run(Priority::Normal, check).await.unwrap_or_else(|| Err(Reply::error(FAILED)))
 }
 
 /// Waits until the changes have their copies, and sends the messages then, even if the client does not wait any longer.

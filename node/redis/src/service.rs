@@ -21,16 +21,20 @@ use swimring_values::replica::{Access, Basis};
 use swimring_values::store::{Caller, Copied, Mode, Replica, Step, Store};
 
 pub(crate) use self::shared::SharedBatch;
+use self::tickets::RecalledReplies;
+pub(crate) use self::tickets::{Ticket, Tickets};
 use crate::channels::Channels;
 use crate::commands::gaps::may_be_missing;
 use crate::commands::reply::Reply;
 use crate::commands::run::{Database, is_internal};
 use crate::commands::split::Command;
-use crate::commands::table::{count_keys, find};
+use crate::commands::table::{Since, count_keys, find};
 use crate::commands::{inline_key, tag};
-use crate::scripts::Runner;
+use crate::known_scripts::KnownScripts;
+use crate::scripts::{Program, Runner};
 
 mod shared;
+mod tickets;
 
 /// The service that runs commands.
 pub const SERVICE: &str = "swimring.redis";
@@ -53,8 +57,17 @@ impl<'a> Batch<'a> {
     /// Encodes the batch with this node's time of day. The owner judges absolute times by that, so its own clock may be wrong.
     /// An owner with 0.1.1 uses its own clock.
     pub fn encode(&self, clock: &Clock) -> Bytes {
+        self.encode_with(clock, &[])
+    }
+
+    pub(crate) fn encode_with(&self, clock: &Clock, tickets: &[(usize, Ticket)]) -> Bytes {
         let bytes = self.commands.iter().flatten().map(|argument| argument.0.len()).sum();
-        encode_long(&(self, Some(unix_ms(clock))), self.commands.len(), bytes).into()
+        let mut body = encode_long(&(self, Some(unix_ms(clock))), self.commands.len(), bytes);
+        if !tickets.is_empty() {
+            let further_clients: &[usize] = &[];
+            codec::encode(&(further_clients, tickets), &mut body);
+        }
+        body.into()
     }
 }
 
@@ -64,8 +77,26 @@ struct ReceivedBatch<'a> {
     batch: Batch<'a>,
     /// The time of day at the client's node. 0.1.1 sends none.
     unix_ms: Option<i64>,
+    senders: Senders,
+}
+
+/// Whose commands a batch has.
+#[derive(PartialEq, Debug, Default)]
+struct Senders {
     /// In a `SharedBatch`, the positions at which the commands of another client begin.
     further_clients: Vec<usize>,
+    /// Since 0.1.5.
+    tickets: Tickets,
+}
+
+impl Senders {
+    fn are_several(&self) -> bool {
+        !self.further_clients.is_empty()
+    }
+
+    fn ticket_at(&self, position: usize) -> Option<Ticket> {
+        self.tickets.binary_search_by_key(&position, |(at, _)| *at).ok().map(|found| self.tickets[found].1)
+    }
 }
 
 impl<'a> ReceivedBatch<'a> {
@@ -73,14 +104,16 @@ impl<'a> ReceivedBatch<'a> {
         let (batch, mut rest) = codec::decode_long_prefix(bytes).map_err(|_| "these are not commands")?;
         let unix_ms = codec::decode_appended(&mut rest);
         let further_clients = codec::decode_appended(&mut rest);
-        Ok(Self { batch, unix_ms, further_clients })
+        let tickets = codec::decode_appended(&mut rest);
+        Ok(Self { batch, unix_ms, senders: Senders { further_clients, tickets } })
     }
 }
 
 /// The replies to a [`Batch`]. `None`: nothing has run, because a watched key has changed.
 ///
 /// A command without a reply has not run: this node does not serve its key, a script or a rename has reserved the key, or the
-/// batch has reached a limit. The first command always has a reply, except in a `SharedBatch`.
+/// batch has reached a limit. The first command always has a reply, except in a `SharedBatch`. If there are no replies at
+/// all, the owner needs the text of a script.
 pub type BatchReplies = Option<Vec<Option<Reply>>>;
 
 /// Soft limits for one batch: commands, bytes of replies, and bytes of values read and written. Beyond them, only the
@@ -96,24 +129,28 @@ const TOGETHER_WORK_BYTES_MAX: usize = 1 << 30;
 type Few<T> = SmallVec<[T; 6]>;
 
 /// The service that runs commands.
-pub(crate) fn service(store: Store, channels: Arc<Channels>) -> Entry {
-    let runner = Arc::new(Runner::new(store.clone(), channels));
+pub(crate) fn service(store: Store, channels: Arc<Channels>, scripts: Arc<KnownScripts>) -> Entry {
+    let runner = Arc::new(Runner::new(store.clone(), channels, scripts));
     let answer = move |request: Request| {
         let store = store.clone();
         let runner = Arc::clone(&runner);
         async move {
-            let ReceivedBatch { batch, unix_ms, further_clients } = ReceivedBatch::decode(&request.body)?;
+            let ReceivedBatch { batch, unix_ms, senders } = ReceivedBatch::decode(&request.body)?;
             let unix_ms = unix_ms.or_else(|| unix_ms_of(&store)).ok_or("the node has ended")?;
-            if let Some(script) = runner.script_in(&batch, unix_ms, &request) {
-                if let Some(calls) = store.calls() {
-                    calls.served_counter().count(script.main_key(), || label(batch.database));
-                }
-                return match Box::pin(runner.run(script, &request)).await? {
-                    Step::Done(answer) => Ok(answer),
-                    Step::Elsewhere => passed_on(Box::pin(store.pass_on(SERVICE, &request, false)).await?),
-                };
+            if batch.commands.is_empty() || batch.commands.iter().any(|command| command.len() < 2) {
+                return Err("there is no key".into());
             }
-            match run_batch(&store, &request, &batch, unix_ms, &further_clients).await? {
+            let step = if !senders.are_several() && Program::is_needed_for(&batch) {
+                let Some(program) = Program::of(&batch, unix_ms, senders.ticket_at(0), &request, &runner.scripts)
+                else {
+                    return Ok(encode(&BatchReplies::Some(Vec::new())));
+                };
+                count_scripts(&store, &program, batch.database);
+                Box::pin(runner.run(program)).await?
+            } else {
+                run_batch(&store, &request, &batch, unix_ms, &senders).await?
+            };
+            match step {
                 Step::Done(answers) => Ok(answers),
                 Step::Elsewhere => passed_on(Box::pin(store.pass_on(SERVICE, &request, false)).await?),
             }
@@ -121,6 +158,23 @@ pub(crate) fn service(store: Store, channels: Arc<Channels>) -> Entry {
     };
     // A call has the commands of many keys, so each command is counted where it runs.
     Entry::built_in(answer).quick().uncounted()
+}
+
+fn count_scripts(store: &Store, program: &Program, database: u8) {
+    let Some(calls) = store.calls() else { return };
+    let mut served = calls.served_counter();
+    for key in program.main_keys() {
+        served.count(key, || label(database));
+    }
+}
+
+/// The latest commands that all members know.
+pub(crate) fn common_commands(store: &Store) -> Since {
+    match (store.has_queues(), store.has_collections()) {
+        (true, _) => Since::Queues,
+        (false, true) => Since::Collections,
+        (false, false) => Since::Always,
+    }
 }
 
 /// What operators see as the service of a hot key.
@@ -134,15 +188,12 @@ async fn run_batch(
     request: &Request,
     batch: &Batch<'_>,
     unix_ms: i64,
-    further_clients: &[usize],
+    senders: &Senders,
 ) -> Result<Step<Bytes>, HandlerError> {
-    if batch.commands.is_empty() || batch.commands.iter().any(|command| command.len() < 2) {
-        return Err("there is no key".into());
-    }
     let number = batch.database;
     let calls = store.calls().ok_or("the node has ended")?;
     let key_hashes: Few<_> = batch.commands.iter().map(|command| calls.hash(tag(command[1].0))).collect();
-    let is_shared = !further_clients.is_empty();
+    let is_shared = senders.are_several();
     let bytes_max = if is_shared { calls.body_bytes_max } else { usize::MAX };
     let mode = if is_shared {
         Mode::Anywhere
@@ -166,13 +217,14 @@ async fn run_batch(
         };
         if !database.store.is_missing(request.hash)
             && batch.watched.iter().any(|(key, version)| database.version(key.0) != *version)
+            && senders.ticket_at(0).is_none_or(|ticket| ticket.recall(database.store, request.hash).is_none())
         {
             let keys = batch.watched.iter().map(|(key, _)| (request.hash, inline_key(number, key.0)));
             return (encode(&BatchReplies::None), Copied::of(store, replica, now, keys));
         }
         let commands = batch.commands.iter().map(|command| command.iter().map(|argument| argument.0).collect());
         let commands = key_hashes.iter().copied().zip(commands);
-        let (replies, copied) = run_all(store, &calls, &mut database, commands, further_clients, basis);
+        let (replies, copied) = run_all(store, &calls, &mut database, commands, senders, basis);
         (shared::encode_within(replies, bytes_max), copied)
     };
     let Step::Done(((answers, copied), _)) = store.run(request, &[] as &[&[u8]], mode, run).await else {
@@ -201,18 +253,37 @@ pub(crate) fn run_now(
         // `run_all` sets the key hash for each command.
         let mut database =
             Database { store: replica, now, unix_ms, place: KeyHash(0), number, copies: store.copies(), writer: None };
-        run_all(store, calls, &mut database, commands, &[], Basis::Nothing)
+        run_all(store, calls, &mut database, commands, &Senders::default(), Basis::Nothing)
     })
 }
 
 /// What becomes of the adjacent commands of one client at one key hash.
-#[derive(Copy, Clone)]
 enum Decision {
     Run(Basis),
+    /// An earlier attempt has run them.
+    Recall(RecalledReplies),
     /// The majority rule refuses them, because their values may be at lost members.
     Refuse,
     /// They get no reply, and the client's node sends them again.
     Postpone,
+}
+
+/// Commands with a ticket, while they run.
+struct TicketedRun {
+    ticket: Ticket,
+    /// The position of the first one.
+    first: usize,
+    writes_before: u64,
+}
+
+impl TicketedRun {
+    /// Stores their receipt. `replies` end with theirs.
+    fn end(self, database: &mut Database<'_, Caller>, replies: &[Option<Reply>]) {
+        if self.ticket.needs_receipt(database.store.writes_so_far() != self.writes_before) {
+            let answer = encode(&Some(&replies[self.first..]));
+            database.store.remember(database.now, database.place, self.ticket.id, &answer, database.copies);
+        }
+    }
 }
 
 /// Runs commands for keys that this node serves. Those of one client at one key hash run together or not at all.
@@ -221,17 +292,19 @@ fn run_all<'a>(
     calls: &Calls,
     database: &mut Database<'_, Caller>,
     commands: impl ExactSizeIterator<Item = (KeyHash, Few<&'a [u8]>)> + Clone,
-    further_clients: &[usize],
+    senders: &Senders,
     basis: Basis,
 ) -> (Vec<Option<Reply>>, Copied) {
     let number = database.number;
-    let is_shared = !further_clients.is_empty();
+    let is_shared = senders.are_several();
     if commands.len() > 1 {
         let keys = commands.clone().map(|(key_hash, arguments)| (key_hash, inline_key(number, arguments[1])));
         database.store.entries().prefetch(keys);
     }
     let worked_before = database.store.worked();
-    let mut further_clients = further_clients.iter().peekable();
+    let mut further_clients = senders.further_clients.iter().peekable();
+    let mut ticketed: Option<TicketedRun> = None;
+    let mut receipts = Vec::new();
     let mut last_key_hash = None;
     let mut decision = Decision::Postpone;
     let mut replies = Vec::with_capacity(commands.len());
@@ -243,6 +316,9 @@ fn run_all<'a>(
         let worked = database.store.worked().wrapping_sub(worked_before);
         let is_next_client = further_clients.next_if_eq(&&at).is_some();
         if is_next_client || last_key_hash != Some(key_hash) {
+            if let Some(run) = ticketed.take() {
+                run.end(database, &replies);
+            }
             last_key_hash = Some(key_hash);
             database.place = key_hash;
             let has_room = count < COMMANDS_MAX && reply_bytes < ANSWER_BYTES_MAX && worked < WORK_BYTES_MAX;
@@ -257,8 +333,19 @@ fn run_all<'a>(
             } else {
                 Decision::Run(basis)
             };
+            if let (Decision::Run(_), Some(ticket)) = (&decision, senders.ticket_at(at)) {
+                receipts.push((key_hash, ticket.id.key(key_hash).into()));
+                match ticket.recall(database.store, key_hash) {
+                    Some(recalled) => decision = Decision::Recall(recalled),
+                    None => {
+                        ticketed =
+                            Some(TicketedRun { ticket, first: at, writes_before: database.store.writes_so_far() })
+                    }
+                }
+            }
         }
         replies.push(match decision {
+            Decision::Recall(ref mut recalled) => Some(recalled.take_next()),
             Decision::Postpone => None,
             Decision::Refuse => {
                 refused.push(at);
@@ -274,12 +361,15 @@ fn run_all<'a>(
             }
         });
     }
+    if let Some(run) = ticketed {
+        run.end(database, &replies);
+    }
     let have_run = commands.enumerate().filter(|(at, _)| replies[*at].is_some() && refused.binary_search(at).is_err());
     let keys = have_run.flat_map(|(_, (key_hash, arguments))| {
         let count = count_keys(arguments[0]);
         arguments.into_iter().skip(1).take(count).map(move |key| (key_hash, inline_key(number, key)))
     });
-    let copied = Copied::of(store, database.store, database.now, keys);
+    let copied = Copied::of(store, database.store, database.now, keys.chain(receipts));
     (replies, copied)
 }
 

@@ -12,6 +12,9 @@ use swimring_runtime::host::Host;
 
 pub mod export;
 pub mod import;
+pub(crate) mod parcels;
+
+pub use self::parcels::PARCEL_TIMEOUT;
 
 /// How long one page or batch is tried again, while members change or do not answer.
 pub const PATIENCE: Duration = Duration::from_secs(20);
@@ -50,7 +53,7 @@ impl Failed {
 fn answer_of<T: DeserializeOwned>(node: &Host, member: NodeId, outcome: Outcome<Bytes>) -> Result<T, Failed> {
     let about = |what: &str| format!("the member {} {what}", name_of(&node.view(), member));
     match outcome {
-        Outcome::Ok(body) => codec::decode_long(&body).map_err(|_| Failed::ForGood(about("runs another release"))),
+        Outcome::Ok(body) => codec::decode_huge(&body).map_err(|_| Failed::ForGood(about("runs another release"))),
         Outcome::Executed(why) => Err(Failed::ForGood(about(&format!("failed: {}", String::from_utf8_lossy(&why))))),
         Outcome::NotExecuted(no) if matches!(no.why(), Why::Refused(Refusal::NoService)) => {
             Err(Failed::ForGood(about(
@@ -73,7 +76,9 @@ mod tests {
 
     use super::export::{Part, Position, Question, Until};
     use super::import::{Batch, Verdict};
+    use super::parcels::Slip;
     use crate::rdb::{Reason, Record};
+    use swimring_membership::{Instance, NodeId};
 
     /// Nodes of all later releases have to read these.
     #[test]
@@ -89,6 +94,8 @@ mod tests {
         );
         let batch = Batch { replace: true, unix_ms: 5, records: vec![record] };
         assert_eq!(*encode(&batch), *b"\x01\x0a\x01\x01k\x01v\x01\x02\x01\x02");
+        let slip = Slip { sender: Instance { node: NodeId::from_u128(1), life: 2 }, number: 3, bytes: 4 };
+        assert_eq!(encode(&slip), encode(&(slip.sender, 3_u8, 4_u8)));
         let verdicts = [Verdict::Stored, Verdict::Kept, Verdict::Expired, Verdict::Skipped(Reason::Full)];
         assert_eq!(*encode(&verdicts), *b"\0\x01\x02\x03\x0a");
     }

@@ -9,7 +9,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use swimring::membership::codec;
 use swimring::server::admin::AdminAddress;
-use swimring::server::transfer::PATIENCE;
+use swimring::server::transfer::{PARCEL_TIMEOUT, PATIENCE};
 
 use self::export::Source;
 use super::consent::Consent;
@@ -93,11 +93,13 @@ impl Endpoint {
         let mut body = Vec::new();
         codec::encode(question, &mut body);
         // The node gives up first, and says why.
-        let response = client::ask(address, token.as_deref(), Method::POST, path, body.into(), 2 * PATIENCE).await;
+        let response =
+            client::ask(address, token.as_deref(), Method::POST, path, body.into(), 2 * PATIENCE + PARCEL_TIMEOUT)
+                .await;
         let response =
             response.map_err(|problem| Failure(REFUSED, format!("no answer from {address}: {problem:#}")))?;
         match response.status {
-            StatusCode::OK => codec::decode_long(&response.body)
+            StatusCode::OK => codec::decode_huge(&response.body)
                 .map_err(|problem| Failure(INTERNAL_ERROR, format!("cannot parse the node's response: {problem}"))),
             StatusCode::NOT_FOUND => Err(Failure(REFUSED, client::UNKNOWN_COMMAND.into())),
             _ => Err(Failure(REFUSED, String::from_utf8_lossy(&response.body).trim_end().into())),

@@ -8,12 +8,13 @@ use axum::routing::post;
 use bytes::Bytes;
 use serde::Deserialize;
 use swimring_membership::codec;
-use swimring_redis::rdb::{OWN_VALUE_BYTES_MAX, Record};
-pub use swimring_redis::transfer::PATIENCE;
+use swimring_redis::rdb::Record;
 pub use swimring_redis::transfer::export::{Page, Position};
 pub use swimring_redis::transfer::import::{BATCH_BYTES_MAX, Verdict};
+pub use swimring_redis::transfer::{PARCEL_TIMEOUT, PATIENCE};
 use swimring_redis::transfer::{export, import};
 use swimring_values::encode;
+use swimring_values::replica::stored::collection;
 
 use crate::Swimring;
 
@@ -28,7 +29,7 @@ struct Options {
 }
 
 pub(super) fn router(node: Swimring, expected: usize) -> Router {
-    let limit = DefaultBodyLimit::max(OWN_VALUE_BYTES_MAX + BATCH_BYTES_MAX);
+    let limit = DefaultBodyLimit::max(collection::BYTES_MAX + BATCH_BYTES_MAX);
     let export = move |node, options, body| page(node, options, body, expected);
     Router::new().route("/data/export", post(export)).route("/data/import", post(batch).layer(limit)).with_state(node)
 }
@@ -41,8 +42,8 @@ async fn page(State(node): State<Swimring>, Query(options): Query<Options>, body
 
 /// Takes a list of records, and returns a [`Verdict`] for each.
 async fn batch(State(node): State<Swimring>, Query(options): Query<Options>, body: Bytes) -> Encoded {
-    let records: Vec<Record> = codec::decode_long(&body).map_err(malformed)?;
-    Ok(encode(&import::batch(&node.host, &records, options.replace).await.map_err(unavailable)?))
+    let records: Vec<Record> = codec::decode_huge(&body).map_err(malformed)?;
+    Ok(encode(&import::batch(&node.redis, &records, options.replace).await.map_err(unavailable)?))
 }
 
 fn malformed(problem: codec::Malformed) -> (StatusCode, String) {

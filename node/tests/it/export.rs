@@ -241,7 +241,7 @@ fn a_damaged_file_imports_nothing_and_what_is_left_out_is_named() {
     assert_fails(&run(&node.admin, &["import", &testbed.path_to("missing")]), 2, "missing");
     assert_eq!(report(&node.admin, &[], 0)["entries"], 0);
 
-    let body = b"\x0f\x06events\0\0\0\0\0\xfd\x01\0\0\0\0\x03old\0\0\x01a\0\0\x01b\0\0\x01c\0";
+    let body = b"\x0f\x06events\0\0\0\0\x01\x05group\0\0\0\0\xfd\x01\0\0\0\0\x03old\0\0\x01a\0\0\x01b\0\0\x01c\0";
     fs::write(&file, [b"REDIS0009", &body[..], b"\xff\0\0\0\0\0\0\0\0"].concat()).unwrap();
     let imported = report(&node.admin, &["import", &file], 1);
     assert_eq!(["imported", "expired", "skipped"].map(|field| imported[field].as_u64()), [2, 1, 2].map(Some));
@@ -283,7 +283,10 @@ const FILL: &str = "local values = {'', 'text', 0, -1, 200, -5000, 70000, -90000
         redis.call('SADD', 'set' .. size, 'm' .. at)
         redis.call('SADD', 'numbers' .. size, at * at * at)
         redis.call('ZADD', 'sorted' .. size, at == 2 and '-inf' or at / 3, at)
+        redis.call('XADD', 'stream' .. size, at * at .. '-' .. at % 3, 'f' .. at % 2, value)
     end end
+    redis.call('XDEL', 'stream9', '4-2')
+    redis.call('XTRIM', 'stream1', 'MAXLEN', 0)
     for length = 16370, 16385 do redis.call('RPUSH', 'long', string.rep('x', length)) end
     redis.call('SELECT', 15)
     redis.call('SET', 'other', 'database')";

@@ -25,6 +25,7 @@ mod library;
 mod lifecycle;
 mod load;
 mod mistakes;
+mod queues;
 mod readme;
 mod redis;
 mod redis_limits;

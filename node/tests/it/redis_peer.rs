@@ -116,8 +116,9 @@ impl Comparison {
                 continue;
             }
             let name = &*command[0];
-            let is_on_one_collection = name.starts_with(['H', 'L', 'R', 'S', 'Z'])
-                && !["SELECT", "SUNION", "SINTER", "SDIFF", "RENAME", "RENAMENX"].contains(&name);
+            let is_on_one_collection = name.starts_with(['H', 'L', 'R', 'S', 'X', 'Z'])
+                && !["SELECT", "SUNION", "SINTER", "SDIFF", "RENAME", "RENAMENX", "LMPOP", "ZMPOP", "XREAD"]
+                    .contains(&name);
             if let Err(difference) = self.run(&command, is_on_one_collection && grammar.below(6) == 0) {
                 let is_related = |earlier: &&Vec<String>| command.len() == 1 || earlier.contains(&command[1]);
                 let before: Vec<_> = history.iter().rev().filter(is_related).take(9).map(|of| of.join(" ")).collect();
@@ -133,17 +134,30 @@ impl Comparison {
 #[test]
 #[ignore = "needs redis-server"]
 fn random_commands_have_the_same_answers_at_redis_while_nodes_restart() {
+    compare_in_protocol("2");
+}
+
+#[test]
+#[ignore = "needs redis-server"]
+fn random_commands_have_the_same_answers_in_resp3() {
+    compare_in_protocol("3");
+}
+
+fn compare_in_protocol(version: &str) {
     let setting = |name: &str| std::env::var(name).ok().and_then(|value| value.parse::<usize>().ok());
     let commands = setting("COMMANDS").unwrap_or(10_000);
     let seed = setting("SEED").unwrap_or(1);
     let testbed = Testbed::new();
     let program = std::env::var("REDIS_SERVER").unwrap_or_else(|_| "redis-server".into());
-    let server = RedisServer::start(&program, &testbed, &[]);
+    let server = RedisServer::start(&program, &testbed, &["--hz", "500"]);
     let mut peer = server.client;
     let is_peer_old = peer.call(&["ZRANK", "key", "member", "WITHSCORE"]).is_error();
 
     let [a, b] = testbed.cluster(REDIS);
-    let nodes = [&a, &b].map(RedisClient::of);
+    let mut nodes = [&a, &b].map(RedisClient::of);
+    for client in nodes.iter_mut().chain([&mut peer]) {
+        assert!(!client.call(&["HELLO", version]).is_error());
+    }
     let mut comparison = Comparison { nodes, peer, is_peer_old, at: 0, queued: None };
     let is_over = AtomicBool::new(false);
     let (differences, moves) = std::thread::scope(|scope| {

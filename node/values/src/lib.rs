@@ -17,6 +17,8 @@ pub mod node;
 pub mod replica;
 #[cfg(feature = "store")]
 pub mod store;
+#[cfg(feature = "store")]
+pub mod watches;
 
 /// Encodes the body of a call, or of its answer.
 #[cfg(feature = "store")]

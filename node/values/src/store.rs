@@ -78,7 +78,8 @@ impl Doubt {
 }
 
 /// A caller, and what completes when it may go on.
-pub(crate) fn caller() -> (Caller, oneshot::Receiver<()>) {
+#[doc(hidden)]
+pub fn caller() -> (Caller, oneshot::Receiver<()>) {
     let (sender, released) = oneshot::channel();
     (Arc::new(Doubt(Lock::new(Some(sender)))), released)
 }
@@ -102,6 +103,7 @@ struct Shared {
     held: Mutex<Held>,
     /// Whether all members know sets, sorted sets, and the commands that came with them.
     has_collections: AtomicBool,
+    has_queues: AtomicBool,
     /// Whether this node waits for nodes with saved values, and whether its claims wait for such a node.
     awaits_nodes: AtomicBool,
     awaits_files: AtomicBool,
@@ -176,6 +178,7 @@ impl Store {
             settings: Lock::default(),
             held: Mutex::default(),
             has_collections: AtomicBool::new(false),
+            has_queues: AtomicBool::new(false),
             awaits_nodes: AtomicBool::new(false),
             awaits_files: AtomicBool::new(false),
             node: OnceLock::new(),
@@ -253,6 +256,12 @@ impl Store {
         self.0.has_collections.load(Relaxed)
     }
 
+    /// Whether all members have [`Formats::QUEUES`](swimring_membership::Formats::QUEUES).
+    #[doc(hidden)]
+    pub fn has_queues(&self) -> bool {
+        self.0.has_queues.load(Relaxed)
+    }
+
     fn settings(&self) -> MutexGuard<'_, Settings> {
         self.0.settings.lock()
     }
@@ -307,7 +316,8 @@ impl Store {
         self.saves() && !self.follows_epochs()
     }
 
-    pub(crate) fn obeys_majority(&self) -> bool {
+    #[doc(hidden)]
+    pub fn obeys_majority(&self) -> bool {
         self.majority().is_some()
     }
 

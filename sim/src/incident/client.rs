@@ -6,9 +6,10 @@
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use swimring::proto::redis::reply::Reply;
+use swimring::test_kit::driven::values::redis_client;
 use swimring::{CallRequest, Map, MapError, Swimring};
 use swimring_membership::codec::{self, Slice};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
 use super::application::{BOOK, MAP, ORDER, copies, inbox_of};
 use super::history::{Found, Outcome, mark, marks_in};
@@ -80,6 +81,7 @@ impl Request {
             Kind::Register | Kind::Session | Kind::Booking | Kind::Order => self.on_map().await.map_err(outcome_of),
             Kind::Stock => self.on_stock().await,
             Kind::List => self.on_list().await,
+            Kind::Queue => timeout_at(self.deadline, self.on_queue()).await.unwrap_or(Err(Outcome::Unknown)),
             Kind::Lock => self.on_lock().await,
             Kind::Counter => self.on_counter().await,
             Kind::Transfer => self.on_accounts().await,
@@ -169,6 +171,25 @@ impl Request {
         Ok(Answer::Found(writes(&replies[0])))
     }
 
+    /// An update adds a job, and lets a worker take one. The value is all jobs, taken and waiting, so a worker does not change it.
+    async fn on_queue(&self) -> Result<Answer, Outcome> {
+        let client = redis_client(&self.node);
+        let [taken, waiting] = ["taken", "waiting"].map(|list| format!("{{{}}}{list}", self.key));
+        let [read_taken, read_waiting] = [&taken, &waiting].map(|list| ["LRANGE", list, "0", "-1"]);
+        let replies = if self.verb == Verb::Read {
+            client.pipeline(&[&read_taken, &read_waiting]).await
+        } else {
+            let push: [&[&str]; 3] = [&read_taken, &read_waiting, &["RPUSH", &waiting, &mark(self.number)]];
+            let take = [&waiting, &taken, "LEFT", "RIGHT", "0"];
+            let (job, replies) = tokio::join!(client.blocking("BLMOVE", &take), client.pipeline(&push));
+            // The push may have run even if the worker was refused.
+            text_of(job).map_err(|_| Outcome::Unknown)?;
+            replies
+        };
+        let texts = replies.into_iter().map(text_of).collect::<Result<Vec<_>, _>>()?;
+        Ok(Answer::Found(writes(&texts[..2].concat())))
+    }
+
     async fn on_lock(&self) -> Result<Answer, Outcome> {
         let read = ["GET", &self.key];
         if self.verb == Verb::Read {
@@ -233,6 +254,10 @@ fn text_of(reply: Reply) -> Result<String, Outcome> {
         Reply::Array(elements) => elements.into_iter().map(text_of).collect(),
         Reply::Error(error) if error.starts_with("CLUSTERDOWN") => Err(Outcome::MayBeMissing),
         Reply::Error(error) if error.starts_with("OOM") => Err(Outcome::Full),
+        Reply::Error(error) if error.starts_with("UNKNOWN") => Err(Outcome::Unknown),
+        Reply::Error(error) if error.starts_with("TRYAGAIN") || error.starts_with("LOADING") => {
+            Err(Outcome::NotExecuted)
+        }
         other => panic!("a Redis command has the reply {other:?}"),
     }
 }

@@ -114,10 +114,11 @@ fn each_format_keeps_its_bit() {
         Formats::LINEAGE,
         Formats::TRANSFERS,
         Formats::QUICK_REMOVAL,
+        Formats::QUEUES,
     ];
     assert_eq!(
         codec::decode(&[
-            1, 2, 4, 8, 16, 32, 64, 128, 251, 0, 1, 251, 0, 2, 251, 0, 4, 251, 0, 8, 251, 0, 16, 251, 0, 32
+            1, 2, 4, 8, 16, 32, 64, 128, 251, 0, 1, 251, 0, 2, 251, 0, 4, 251, 0, 8, 251, 0, 16, 251, 0, 32, 251, 0, 64
         ]),
         Ok(formats)
     );

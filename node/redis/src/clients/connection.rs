@@ -1,11 +1,14 @@
 //! The connection of one client: reads its commands, and writes the answers in order.
 
+use std::future::poll_fn;
 use std::pin::pin;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use futures_util::FutureExt;
 use swimring_runtime::transport::client_tcp::send_with_end;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
+use tokio::net::TcpStream;
 use tokio::task::coop::consume_budget;
 use tokio::task::yield_now;
 use tokio::time::Instant;
@@ -25,6 +28,7 @@ pub(super) const LIMITS: CommandLimits = CommandLimits { arguments_max: 1 << 20,
 const LIMITS_BEFORE_LOGIN: CommandLimits = CommandLimits { arguments_max: 10, bytes_max: 16 << 10 };
 /// Most commands that run together, and about how many bytes they have. Further ones wait until their answers were sent.
 const TOGETHER_MAX: usize = 32;
+const TOGETHER_SCRIPTS_MAX: usize = 256;
 const TOGETHER_BYTES_MAX: usize = 512 << 10;
 /// How long a client may take to close its end as well.
 const DISCARD_TIMEOUT: Duration = Duration::from_millis(100);
@@ -32,6 +36,9 @@ const DISCARD_TIMEOUT: Duration = Duration::from_millis(100);
 /// they have sent everything.
 const REST_TIMEOUT: Duration = Duration::from_secs(30);
 const REST_PAUSE: Duration = Duration::from_secs(1);
+/// How much input the node reads while a command blocks. A client that has sent more is checked at intervals.
+const BLOCKED_INPUT_BYTES_MAX: usize = 64 << 10;
+const BLOCKED_CHECK_EVERY: Duration = Duration::from_secs(1);
 /// The buffers of an idle client.
 const BUFFER_BYTES: usize = 4 << 10;
 /// A connection that has had a longer input gets a new buffer when it is idle.
@@ -77,7 +84,7 @@ impl<S: Stream> Connection<'_, S> {
         loop {
             let has_run = self.run_commands().await;
             // The commands before malformed input still run.
-            let malformed = if self.commands.is_empty() { self.malformed } else { None };
+            let malformed = if self.has_commands() { None } else { self.malformed };
             if let Some(malformed) = malformed {
                 Reply::error(malformed).write(false, &mut self.output);
             }
@@ -94,15 +101,41 @@ impl<S: Stream> Connection<'_, S> {
                 }
                 Sent::NoRoom | Sent::Failed => return,
             }
-            let has_more = !self.commands.is_empty() || has_run && !self.input.is_empty();
+            let has_more = self.has_commands() || has_run && !self.input.is_empty();
             if !has_more && !self.wait_for_input(stage).await {
                 return;
             }
         }
     }
 
+    fn has_commands(&self) -> bool {
+        !self.commands.is_empty() || self.session.is_blocked()
+    }
+
+    /// Runs a blocking command. Reads meanwhile, because only that shows when the client goes.
+    async fn run_blocked(&mut self) {
+        let client = self.session.listing();
+        let is_resp3 = self.session.is_resp3();
+        let mut blocked = pin!(self.session.run_blocked());
+        let reply = tokio::select! {
+            biased;
+            () = read_until_closed(&mut self.stream, &mut self.input) => {
+                client.note_closed();
+                blocked.await
+            }
+            reply = &mut blocked => reply,
+        };
+        if let Some(reply) = reply {
+            reply.write(is_resp3, &mut self.output);
+        }
+    }
+
     /// Runs the next commands that have arrived, and appends their answers to the output. Returns whether there were any.
     async fn run_commands(&mut self) -> bool {
+        if self.session.is_blocked() {
+            Box::pin(self.run_blocked()).await;
+            return true;
+        }
         self.has_logged_in |= self.session.is_authenticated();
         self.input_peak = self.input_peak.max(self.input.len());
         if self.commands.is_empty() {
@@ -116,7 +149,7 @@ impl<S: Stream> Connection<'_, S> {
             self.commands.clear();
         } else if has_commands {
             // On the heap, so that the memory that a client needs for single commands is small, and stays in the CPU's cache.
-            Box::pin(answer(self.session, &mut self.commands, &mut self.output)).await;
+            Box::pin(answer(self.session, self.stream.tcp(), &mut self.commands, &mut self.output)).await;
         } else if self.parser.is_within_command() {
             // Reading a long command must not keep other clients waiting.
             yield_now().await;
@@ -145,7 +178,7 @@ impl<S: Stream> Connection<'_, S> {
     fn expects_more(&mut self) -> bool {
         self.input.reserve(BUFFER_BYTES);
         self.stream.read_arrived(&mut self.input);
-        let has_input = self.parser.is_within_command() || !self.input.is_empty() || !self.commands.is_empty();
+        let has_input = self.parser.is_within_command() || !self.input.is_empty() || self.has_commands();
         has_input || self.session.is_in_transaction()
     }
 
@@ -231,18 +264,42 @@ async fn shut_down(stream: &mut impl Stream) -> bool {
 }
 
 /// Runs commands, and appends their answers.
-async fn answer(session: &mut Session, commands: &mut Vec<Command>, output: &mut Vec<u8>) {
+async fn answer(session: &mut Session, socket: &TcpStream, commands: &mut Vec<Command>, output: &mut Vec<u8>) {
     // A deep pipeline yields to other clients, although its input never runs out.
     for _ in 1..commands.len() {
         consume_budget().await;
     }
     let is_long = session.weight(commands) > SHORT_WEIGHT_MAX;
-    let run = pin!(async {
+    let client = session.listing();
+    let mut run = pin!(async {
         for reply in session.run(commands).await {
             reply.write(session.is_resp3(), output);
         }
     });
+    // The node repeats nothing for a client that has given up.
+    let run = poll_fn(|context| {
+        if is_closed(socket) {
+            client.note_closed();
+        }
+        run.as_mut().poll(context)
+    });
     if is_long { pacing::run_in_thread(run).await } else { run.await }
+}
+
+/// Whether the system has reported that the client has closed its side. That takes no system call.
+fn is_closed(socket: &TcpStream) -> bool {
+    matches!(socket.ready(Interest::READABLE).now_or_never(), Some(Ok(ready)) if ready.is_read_closed())
+}
+
+async fn read_until_closed(stream: &mut impl Stream, input: &mut BytesMut) {
+    while input.len() < BLOCKED_INPUT_BYTES_MAX {
+        if !matches!(stream.read_buf(input).await, Ok(1..)) {
+            return;
+        }
+    }
+    while !is_closed(stream.tcp()) {
+        tokio::time::sleep(BLOCKED_CHECK_EVERY).await;
+    }
 }
 
 /// Reads until the client has sent everything.
@@ -259,11 +316,13 @@ fn take_commands(
     commands: &mut Vec<Command>,
 ) -> Option<Malformed> {
     let mut bytes = 0;
-    while commands.len() < TOGETHER_MAX && bytes <= TOGETHER_BYTES_MAX {
+    let mut others = 0;
+    while others < TOGETHER_MAX && commands.len() < TOGETHER_SCRIPTS_MAX && bytes <= TOGETHER_BYTES_MAX {
         let limits = if session.is_authenticated() { LIMITS } else { LIMITS_BEFORE_LOGIN };
         match parser.next(input, limits) {
             Ok(Some(command)) => {
                 bytes += command.iter().map(|argument| argument.len()).sum::<usize>();
+                others += usize::from(!command[0].eq_ignore_ascii_case(b"EVALSHA"));
                 commands.push(command);
                 // The next command may have other limits.
                 if !session.is_authenticated() {

@@ -13,7 +13,7 @@ use super::connection::LIMITS;
 use super::statistics::Statistics;
 use crate::commands::glob::Pattern;
 use crate::commands::reply::Reply;
-use crate::commands::table::{self, COMMANDS, Keys, Spec};
+use crate::commands::table::{self, Keys, Spec};
 use crate::commands::{DATABASES, REDIS_VERSION};
 use crate::keyspace::{KeyCount, Keyspace};
 
@@ -70,6 +70,7 @@ impl StoreInfo {
 pub(super) fn info(sections: &[String], about: &NodeInfo<'_>) -> Reply {
     let seconds = about.uptime.as_secs();
     let clients = about.connected_clients;
+    let blocked = about.statistics.blocked();
     let clients_so_far = about.total_clients;
     let StoredData { entries: keys, bytes, bytes_max, .. } = about.data.stored;
     let policy = about.data.eviction.name();
@@ -91,7 +92,7 @@ pub(super) fn info(sections: &[String], about: &NodeInfo<'_>) -> Reply {
                 about.port
             ),
         ),
-        ("Clients", format!("connected_clients:{clients}\nmaxclients:{CLIENTS_MAX}\nblocked_clients:0\n")),
+        ("Clients", format!("connected_clients:{clients}\nmaxclients:{CLIENTS_MAX}\nblocked_clients:{blocked}\n")),
         (
             "Memory",
             format!(
@@ -198,14 +199,14 @@ pub(super) fn commands(arguments: &[String]) -> Reply {
         ])
     };
     match arguments.iter().map(String::as_str).collect::<Vec<_>>()[..] {
-        [] => Reply::Array(COMMANDS.iter().map(describe).collect()),
-        ["COUNT"] => Reply::Integer(COMMANDS.len() as i64),
+        [] => Reply::Array(table::all().map(describe).collect()),
+        ["COUNT"] => Reply::Integer(table::all().len() as i64),
         ["INFO", ref names @ ..] if names.len() > NAMES_MAX => Reply::error("COMMAND INFO takes at most 1,000 names"),
         ["INFO", ref names @ ..] => {
             let found = names.iter().map(|name| table::find(name.as_bytes()));
             Reply::Array(found.map(|spec| spec.map_or(Reply::NullArray, describe)).collect())
         }
-        ["LIST", ..] => Reply::Array(COMMANDS.iter().map(|spec| Reply::text(spec.name.to_ascii_lowercase())).collect()),
+        ["LIST", ..] => Reply::Array(table::all().map(|spec| Reply::text(spec.name.to_ascii_lowercase())).collect()),
         // No descriptions: `redis-cli` then shows no hints.
         ["DOCS", ..] => Reply::Map(Vec::new()),
         [other, ..] => super::session::unknown_subcommand("COMMAND", other),

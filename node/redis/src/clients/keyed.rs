@@ -1,157 +1,216 @@
-//! Splits commands by key, sends each part to the owner of the key, and joins the answers.
+//! Splits commands by key, sends each part to the owner of the key until it has a reply, and joins the replies.
 
-use std::collections::BTreeMap;
-use std::pin::pin;
-use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
 use smallvec::SmallVec;
-use swimring_forwarder::{Outcome, Unknown, Why};
-use swimring_membership::NodeId;
-use swimring_membership::codec::{self, Slice};
-use swimring_ring::KeyHash;
-use swimring_runtime::calls::{CallOptions, Calls};
+use swimring_forwarder::{Outcome, Unknown};
+use swimring_membership::{Backoff, Instant};
 use swimring_runtime::host::CALL_TIMEOUT;
-use swimring_values::store::Copied;
+use swimring_values::replica::stored::receipts::REPEATED_FOR;
+use swimring_values::store::{Copied, Store};
 
+use self::batches::{OwnerBatch, Part, group_by_owner};
+use super::calling::{Failure, FailureKind, is_lost, may_have_run, result};
+use super::list::Client;
 use super::pacing::{self, SHORT_WEIGHT_MAX};
-use super::sharing::{self, Replies, Route};
+use super::repeating::{self, Repetition, TakenId};
+use super::sharing::{self, Route};
+use crate::commands::blocking::streams_as_map;
 use crate::commands::reply::Reply;
 use crate::commands::run::is_internal;
 use crate::commands::split::{self, Command, Join, split};
-use crate::commands::table::{Spec, count_keys};
+use crate::commands::table::{self, Definition, count_keys};
 use crate::commands::tag;
 use crate::node::Redis;
-use crate::service::{Batch, BatchReplies, COMMANDS_MAX, SERVICE, run_now};
+use crate::service::{Ticket, run_now};
 
-/// A command on keys.
-pub(super) struct Keyed {
-    spec: &'static Spec,
-    join: Join,
-    /// A command for each key.
-    parts: SmallVec<[Command; 1]>,
-}
-
-impl Keyed {
-    pub(super) fn new(spec: &'static Spec, command: Command) -> Self {
-        if spec.has_one_key() {
-            return Self { spec, join: Join::Only, parts: SmallVec::from_buf([command]) };
-        }
-        let (join, parts) = split(spec, command);
-        Self { spec, join, parts: parts.into() }
-    }
-
-    /// Takes the answers to its parts, and joins them.
-    fn answer(&self, answers: &mut impl Iterator<Item = Reply>) -> Reply {
-        match self.join {
-            Join::Only => answers.next().unwrap_or_default(),
-            join => split::answer(self.spec, join, answers.take(self.parts.len()).collect()),
-        }
-    }
-
-    /// The tags that decide where the keys live.
-    pub(super) fn tags(&self) -> impl Iterator<Item = &[u8]> {
-        self.parts.iter().flat_map(|part| part[1..].iter().take(count_keys(&part[0]))).map(|key| tag(key))
-    }
-}
+mod batches;
 
 /// Most batches in flight for one client.
 const BATCHES_AT_ONCE: usize = 32;
 /// The same for long commands. Commands of other clients may have to wait for these.
 const BATCHES_PER_STEP: usize = 4;
-/// Soft limit for one batch, like [`COMMANDS_MAX`]. Beyond it, only commands at the same key hash are added.
-const BATCH_BYTES_MAX: usize = 1 << 20;
 /// Once the replies to one client have this many bytes, its further commands fail.
 pub(super) const ANSWER_BYTES_MAX: usize = 64 << 20;
+/// The pauses before commands are repeated.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(4), Duration::from_millis(100));
 
-/// Where commands run: in a database, at the owner of a tag.
+/// Whose commands these are.
 #[derive(Copy, Clone)]
-pub(super) struct Target<'a> {
+pub(super) struct Origin<'a> {
+    pub(super) redis: &'a Redis,
     pub(super) database: u8,
-    pub(super) tag: &'a [u8],
+    /// `None`: the node's own.
+    pub(super) client: Option<&'a Client>,
 }
 
-/// A command for one key.
-struct Part<'a> {
-    key_hash: KeyHash,
-    command: &'a Command,
-    is_read: bool,
-    /// The position of its answer in [`Progress::answers`].
-    answer: usize,
+impl Origin<'_> {
+    pub(super) fn has_gone(self) -> bool {
+        self.client.is_some_and(Client::has_gone)
+    }
 }
 
-/// The commands that one owner gets together.
-struct OwnerBatch<'a> {
-    owner: Option<NodeId>,
-    parts: Vec<Part<'a>>,
-    bytes: usize,
+/// A command on keys.
+pub(super) struct Keyed {
+    definition: &'static Definition,
+    join: Join,
+    /// A command for each key.
+    parts: SmallVec<[Command; 1]>,
+    step: Option<Box<Step>>,
 }
 
-impl OwnerBatch<'_> {
-    fn is_full(&self) -> bool {
-        self.parts.len() >= COMMANDS_MAX || self.bytes >= BATCH_BYTES_MAX
+/// A script or a blocking command, which the owner of its tag runs in a [program](crate::scripts::Program).
+pub(super) struct Step {
+    pub(super) tag: Bytes,
+    /// Of a script. The command has its digest.
+    pub(super) text: Option<Bytes>,
+    /// Whether this is `XREAD` in RESP3.
+    pub(super) answers_with_map: bool,
+}
+
+impl Keyed {
+    pub(super) fn new(definition: &'static Definition, command: Command) -> Self {
+        if definition.spec.has_one_key() {
+            return Self { definition, join: Join::Only, parts: SmallVec::from_buf([command]), step: None };
+        }
+        let (join, parts) = split(&definition.spec, command);
+        Self { definition, join, parts: parts.into(), step: None }
     }
 
-    /// The replies if its call has failed. `None`: a read that is sent again, because only a write kept the call from being
-    /// repeated. A read before a write at the same key hash is not: it might then see that write.
-    fn replies_after(&self, error: &Reply) -> Vec<Option<Reply>> {
-        let may_repeat = is_lost(error) && self.parts.iter().any(|part| !part.is_read);
-        let mut replies = Vec::with_capacity(self.parts.len());
-        for parts in self.parts.chunk_by(|one, next| one.key_hash == next.key_hash) {
-            let repeated = parts.iter().rev().take_while(|part| may_repeat && part.is_read).count();
-            replies.extend(std::iter::repeat_n(Some(error.clone()), parts.len() - repeated));
-            replies.extend(std::iter::repeat_n(None, repeated));
-        }
-        replies
+    /// A command that the node has made itself.
+    pub(super) fn of(command: Command) -> Self {
+        Self::new(table::definition(&command[0]).expect("the command exists"), command)
+    }
+
+    pub(super) fn in_program(definition: &'static Definition, command: Command, step: Step) -> Self {
+        Self { definition, join: Join::Only, parts: SmallVec::from_buf([command]), step: Some(Box::new(step)) }
+    }
+
+    pub(super) fn is_in_program(&self) -> bool {
+        self.step.is_some()
+    }
+
+    /// Takes the answers to its parts, and joins them.
+    fn answer(&self, answers: &mut impl Iterator<Item = Reply>) -> Reply {
+        let answer = match self.join {
+            Join::Only => answers.next().unwrap_or_default(),
+            join => split::answer(&self.definition.spec, join, answers.take(self.parts.len()).collect()),
+        };
+        if self.step.as_ref().is_some_and(|step| step.answers_with_map) { streams_as_map(answer) } else { answer }
+    }
+
+    fn tag_of<'a>(&'a self, part: &'a Command) -> &'a [u8] {
+        self.step.as_ref().map_or_else(|| tag(&part[1]), |step| &step.tag)
+    }
+
+    /// Whether all its keys have this tag.
+    pub(super) fn is_at(&self, wanted: &[u8]) -> bool {
+        let mut keys = self.parts.iter().flat_map(|part| part[1..].iter().take(count_keys(&part[0])));
+        self.step.as_ref().map_or_else(|| keys.all(|key| tag(key) == wanted), |step| step.tag == wanted)
     }
 }
 
 /// Commands while they run.
 struct Progress<'a> {
-    redis: &'a Redis,
-    database: u8,
+    origin: Origin<'a>,
+    watched: &'a [(Bytes, u64)],
     answers: Vec<Reply>,
     answer_bytes: usize,
     /// The parts that have to be sent, or sent again.
     left: Vec<Part<'a>>,
     /// Whether all parts were tried once. Keys that their owner does not serve yet then wait in a call of their own.
     is_retry: bool,
+    /// Whether some are left because their call has failed.
+    has_failed: bool,
+    repeated_until: Instant,
     /// The changes at this node that still lack copies.
     copied: Vec<Copied>,
 }
 
 /// Runs commands. Those on the same keys run in order, and all others at the same time.
-pub(super) async fn run(redis: &Redis, database: u8, commands: &[Keyed]) -> Vec<Reply> {
-    let mut replies = run_once(redis, database, commands).await;
+pub(super) async fn run(origin: Origin<'_>, commands: &[Keyed]) -> Vec<Reply> {
+    let mut replies = run_once(origin, &[], commands).await;
     // This node may have lost its keys while it confirmed the reads.
-    if replies.as_ref().is_err_and(is_lost) && commands.iter().all(|command| command.spec.is_read) {
-        replies = Box::pin(run_once(redis, database, commands)).await;
+    if replies.as_ref().is_err_and(is_lost) && commands.iter().all(|command| command.definition.spec.is_read) {
+        replies = Box::pin(run_once(origin, &[], commands)).await;
     }
     replies.unwrap_or_else(|error| vec![error; commands.len()])
 }
 
-async fn run_once(redis: &Redis, database: u8, commands: &[Keyed]) -> Result<Vec<Reply>, Reply> {
+/// Runs a transaction whose keys all have one key hash, unless a watched key has changed.
+pub(super) async fn run_watched(origin: Origin<'_>, watched: &[(Bytes, u64)], commands: &[Keyed]) -> Reply {
+    run_once(origin, watched, commands).await.map_or_else(|instead| instead, Reply::Array)
+}
+
+/// An error is the reply for all commands together.
+async fn run_once(origin: Origin<'_>, watched: &[(Bytes, u64)], commands: &[Keyed]) -> Result<Vec<Reply>, Reply> {
+    let redis = origin.redis;
     let mut left = Vec::with_capacity(commands.len());
-    for keyed in commands {
-        for command in &keyed.parts {
-            let key_hash = redis.host().hash(tag(&command[1]));
-            left.push(Part { key_hash, command, is_read: keyed.spec.is_read, answer: left.len() });
+    for of in commands {
+        for command in &of.parts {
+            let key_hash = redis.host().hash(of.tag_of(command));
+            left.push(Part { key_hash, command, of, repetition: Repetition::Never, answer: left.len() });
         }
     }
-    let answers = vec![Reply::Null; left.len()];
     // The sort is stable, so the commands at one key hash keep their order.
     left.sort_by_key(|part| part.key_hash);
-    let mut progress =
-        Progress { redis, database, answers, answer_bytes: 0, left, is_retry: false, copied: Vec::new() };
+    let _ids = plan_repetitions(redis, &mut left);
+    let mut progress = Progress {
+        origin,
+        watched,
+        answers: vec![Reply::Null; left.len()],
+        answer_bytes: 0,
+        left,
+        is_retry: !watched.is_empty(),
+        has_failed: false,
+        repeated_until: redis.calls().clock.now() + (REPEATED_FOR - CALL_TIMEOUT),
+        copied: Vec::new(),
+    };
     progress.run().await?;
     let mut answers = progress.answers.into_iter();
     Ok(commands.iter().map(|command| command.answer(&mut answers)).collect())
 }
 
+/// Whether these commands, which have one key hash, are repeated through a failover.
+fn are_repeated<'a>(redis: &Redis, mut commands: impl Iterator<Item = (&'a Definition, &'a Command)> + Clone) -> bool {
+    let obeys_majority = redis.store().is_some_and(Store::obeys_majority);
+    let is_worthwhile = |(definition, command): (&Definition, &Command)| {
+        repeating::is_worthwhile(definition, tag(&command[1]).len() < command[1].len(), obeys_majority)
+    };
+    commands.clone().any(is_worthwhile)
+        && commands.all(|(definition, _)| repeating::is_safe(definition, obeys_majority))
+        && redis.has_queues()
+}
+
+fn plan_repetitions<'a>(redis: &'a Redis, parts: &mut [Part<'_>]) -> Vec<TakenId<'a>> {
+    let mut ids = Vec::new();
+    for together in parts.chunk_by_mut(Part::is_beside) {
+        if !are_repeated(redis, together.iter().map(|part| (part.of.definition, part.command))) {
+            continue;
+        }
+        let writes = !together.iter().all(Part::is_read);
+        let taken = writes.then(|| redis.common.write_ids.take(redis.calls().me.life, together[0].key_hash));
+        let ticket = taken.as_ref().map(|taken| Ticket { id: taken.id, is_repeated: false });
+        for part in together {
+            part.repetition = ticket.map_or(Repetition::OfReads, Repetition::With);
+        }
+        ids.extend(taken);
+    }
+    ids
+}
+
 /// Runs one short command, as most clients send them, without splitting and joining. `None`: it has not run.
-pub(super) async fn run_single(redis: &Redis, database: u8, command: &Command, is_read: bool) -> Option<Reply> {
-    if !sharing::takes(redis, [command].into_iter()) {
+pub(super) async fn run_single(
+    redis: &Redis,
+    database: u8,
+    definition: &Definition,
+    command: &Command,
+) -> Option<Reply> {
+    let is_read = definition.spec.is_read;
+    let is_repeated = || are_repeated(redis, [(definition, command)].into_iter());
+    if !is_read && is_repeated() || !sharing::takes(redis, [command].into_iter()) {
         return None;
     }
     let view = redis.host().view();
@@ -160,61 +219,71 @@ pub(super) async fn run_single(redis: &Redis, database: u8, command: &Command, i
     // Writes for this node share a call as well: their copies then leave in the packets of the other calls.
     if owner != view.me().node || !is_read {
         drop(view);
-        let replies = sharing::ask(redis, Route { owner, database, is_read }, [command].into_iter()).await;
-        return replies.map_or_else(Some, |mut replies| replies.pop()?);
+        let replies = sharing::ask(redis, Route { owner, database, is_read }, [command].into_iter(), &[]).await;
+        return match replies {
+            Ok(mut replies) => replies.pop()?,
+            Err(failure) if is_read && failure.is_transient() && is_repeated() => None,
+            Err(failure) => Some(failure.reply),
+        };
     }
     let store = redis.store().filter(|_| redis.calls().is_confirmed_now(&view))?;
     let (mut replies, copied) = run_now(store, redis.calls(), database, &[(key_hash, command)]);
     if !copied.exist()
         && let Err(error) = Box::pin(wait(redis, vec![copied])).await
     {
-        return (!is_lost(&error)).then_some(error);
+        return (!is_lost(&error) && !is_repeated()).then_some(error);
     }
     replies.pop()?
 }
 
 impl<'a> Progress<'a> {
     async fn run(&mut self) -> Result<(), Reply> {
-        let is_long = pacing::weight(self.left.iter().map(|part| part.command)) > SHORT_WEIGHT_MAX;
+        let redis = self.origin.redis;
+        let is_long = pacing::weight(self.left.iter().map(|part| part.command)) + self.watched.len() > SHORT_WEIGHT_MAX;
+        let mut pause = Duration::ZERO;
         while !self.left.is_empty() {
-            let mut batches = group_by_owner(self.redis, std::mem::take(&mut self.left)).into_iter();
+            let mut batches = group_by_owner(redis, &std::mem::take(&mut self.left)).into_iter();
             while batches.len() > 0 {
                 if is_long {
                     Box::pin(self.run_step(batches.by_ref().take(BATCHES_PER_STEP).collect())).await?;
                 } else {
-                    self.send(batches.by_ref().take(BATCHES_AT_ONCE)).await;
+                    self.send(batches.by_ref().take(BATCHES_AT_ONCE)).await?;
                 }
             }
             self.is_retry = true;
+            if std::mem::take(&mut self.has_failed) {
+                pause = BACKOFF.after(pause);
+                Box::pin(tokio::time::sleep(pause)).await;
+            }
         }
-        wait(self.redis, std::mem::take(&mut self.copied)).await
+        wait(redis, std::mem::take(&mut self.copied)).await
     }
 
     /// Also waits for the copies. Otherwise they would pile up ahead of those of other clients.
     async fn run_step(&mut self, batches: Vec<OwnerBatch<'a>>) -> Result<(), Reply> {
         let weight = pacing::weight(batches.iter().flat_map(|batch| &batch.parts).map(|part| part.command));
         let step = async {
-            self.send(batches.into_iter()).await;
-            wait(self.redis, std::mem::take(&mut self.copied)).await
+            self.send(batches.into_iter()).await?;
+            wait(self.origin.redis, std::mem::take(&mut self.copied)).await
         };
         pacing::run_step(weight, step).await
     }
 
     /// Runs the batches for this node without a call, and sends the others at the same time.
-    async fn send(&mut self, batches: impl Iterator<Item = OwnerBatch<'a>>) {
-        let redis = self.redis;
-        let database = self.database;
+    async fn send(&mut self, batches: impl Iterator<Item = OwnerBatch<'a>>) -> Result<(), Reply> {
+        let Origin { redis, database, .. } = self.origin;
         let view = redis.host().view();
         let calls = redis.calls();
         let runs_locally = !self.is_retry && calls.is_confirmed_now(&view);
         let mut elsewhere = Vec::new();
         for batch in batches {
             if self.answer_bytes > ANSWER_BYTES_MAX {
-                for part in &batch.parts {
-                    self.answers[part.answer] = too_long();
-                }
+                self.fail(&batch.parts, &too_long());
+            } else if self.may_have_outlived_receipts(&batch) {
+                self.fail(&batch.parts, &may_have_run(Unknown::Deadline));
             } else if runs_locally
                 && batch.owner == Some(view.me().node)
+                && !batch.needs_call()
                 && let Some(store) = redis.store()
             {
                 let commands: Vec<_> = batch.parts.iter().map(|part| (part.key_hash, part.command)).collect();
@@ -227,12 +296,23 @@ impl<'a> Progress<'a> {
                 elsewhere.push(batch);
             }
         }
-        let may_share = !self.is_retry;
-        let all_replies = join_all(elsewhere.iter().map(|batch| call_owner(redis, database, batch, may_share))).await;
+        let sent = elsewhere.iter().map(|batch| batch.send(redis, database, self.watched, !self.is_retry));
+        let all_replies = join_all(sent).await;
         for (batch, replies) in elsewhere.into_iter().zip(all_replies) {
-            let replies = replies.unwrap_or_else(|error| batch.replies_after(&error).into());
-            self.take_answers(batch.parts, replies);
+            match replies {
+                Ok(Some(replies)) => self.take_answers(batch.parts, replies),
+                // A watched key has changed.
+                Ok(None) => return Err(Reply::NullArray),
+                Err(failure) => self.take_failure(&batch.parts, &failure)?,
+            }
         }
+        Ok(())
+    }
+
+    /// Whether this node was paused or busy for so long that a repetition could run twice.
+    fn may_have_outlived_receipts(&self, batch: &OwnerBatch<'_>) -> bool {
+        batch.parts.iter().any(|part| part.repetition.may_have_run())
+            && self.origin.redis.calls().clock.now() > self.repeated_until + CALL_TIMEOUT
     }
 
     /// Takes the answers to commands, and keeps the commands without one.
@@ -240,32 +320,66 @@ impl<'a> Progress<'a> {
         let mut replies = replies.into_iter();
         for part in parts {
             match replies.next().flatten() {
-                Some(reply) => {
-                    if part.is_read && !is_internal(&part.command[0]) {
-                        self.redis.common.statistics.count_read(&reply);
-                    }
-                    self.answer_bytes += reply.memory();
-                    self.answers[part.answer] = reply;
-                }
+                Some(reply) => self.answer(&part, reply),
                 None => self.left.push(part),
             }
         }
     }
-}
 
-/// Sends a batch to its owner: in a call that it shares with other clients if possible, and otherwise in one of its own.
-async fn call_owner(redis: &Redis, database: u8, batch: &OwnerBatch<'_>, may_share: bool) -> Replies {
-    let is_read = batch.parts.iter().all(|part| part.is_read);
-    let commands = batch.parts.iter().map(|part| part.command);
-    if let Some(owner) = batch.owner
-        && may_share
-        && sharing::takes(redis, commands.clone())
-    {
-        return sharing::ask(redis, Route { owner, database, is_read }, commands).await;
+    fn answer(&mut self, part: &Part<'_>, mut reply: Reply) {
+        if part.is_read() && !is_internal(&part.command[0]) {
+            self.origin.redis.common.statistics.count_read(&reply);
+        }
+        if part.repetition.may_have_run()
+            && let Reply::Error(error) = &reply
+            && let Some((_, why)) = error.split_once(" has not run: ")
+        {
+            reply = may_have_run(why);
+        }
+        self.answer_bytes += reply.memory();
+        self.answers[part.answer] = reply;
     }
-    let target = Target { database, tag: tag(&batch.parts[0].command[1]) };
-    let replies = Box::pin(ask(redis.calls(), target, &[], commands, is_read)).await?;
-    Ok(replies.unwrap_or_default().into())
+
+    fn fail(&mut self, parts: &[Part<'_>], error: &Reply) {
+        for part in parts {
+            self.answer(part, error.clone());
+        }
+    }
+
+    /// Keeps the commands of a failed call that can be sent again, and gives the error to the others.
+    fn take_failure(&mut self, parts: &[Part<'a>], failure: &Failure) -> Result<(), Reply> {
+        let has_only_writes_to_blame = is_lost(&failure.reply) && !parts.iter().all(Part::is_read);
+        for together in parts.chunk_by(Part::is_beside) {
+            if let Some(repetition) = self.next_attempt(together[0].repetition, failure) {
+                self.left.extend(together.iter().map(|part| Part { repetition, ..*part }));
+                self.has_failed = true;
+            } else if self.watched.is_empty() {
+                // A read before a write at the same key hash is not sent again: it might then see that write.
+                let reads = together.iter().rev().take_while(|part| has_only_writes_to_blame && part.is_read()).count();
+                let (failed, reads) = together.split_at(together.len() - reads);
+                self.fail(failed, &failure.reply);
+                self.left.extend(reads.iter().map(|part| Part { repetition: Repetition::Never, ..*part }));
+            } else {
+                self.fail(together, &failure.reply);
+                return Err(self.answers.swap_remove(0));
+            }
+        }
+        Ok(())
+    }
+
+    fn next_attempt(&self, last: Repetition, failure: &Failure) -> Option<Repetition> {
+        let redis = self.origin.redis;
+        let may_succeed = failure.is_transient() || failure.kind == FailureKind::NoOwner && last.may_have_run();
+        let has_time = redis.calls().clock.now() < self.repeated_until && !redis.calls().ending().is_cancelled();
+        match last {
+            Repetition::Never => None,
+            _ if !may_succeed || !has_time || self.origin.has_gone() || !redis.has_queues() => None,
+            Repetition::With(ticket) if failure.kind == FailureKind::MayHaveRun => {
+                Some(Repetition::With(Ticket { is_repeated: true, ..ticket }))
+            }
+            _ => Some(last),
+        }
+    }
 }
 
 /// Waits until changes have their copies.
@@ -292,97 +406,6 @@ async fn wait(redis: &Redis, copied: Vec<Copied>) -> Result<(), Reply> {
     result(outcome).map(|_| ())
 }
 
-/// Whether this is the error of a command whose owner was lost before the deadline.
-fn is_lost(error: &Reply) -> bool {
-    result(Outcome::Unknown(Unknown::Lost)).is_err_and(|lost| lost == *error)
-}
-
 pub(super) fn too_long() -> Reply {
     Reply::Error("TRYAGAIN a part has not run: the answers before it have more than 64 MiB".into())
-}
-
-/// Groups commands by their owners. Those at one key hash stay in one batch.
-fn group_by_owner<'a>(redis: &Redis, parts: Vec<Part<'a>>) -> Vec<OwnerBatch<'a>> {
-    let view = redis.host().view();
-    let mut batches: Vec<OwnerBatch<'a>> = Vec::new();
-    // The position of each owner's last batch.
-    let mut last_batches = BTreeMap::new();
-    let mut last_key_hash = None;
-    for part in parts {
-        let owner = view.ring().owner(part.key_hash).ok();
-        let at = last_batches.entry(owner).or_insert(batches.len());
-        if last_key_hash != Some(part.key_hash) && batches.get(*at).is_none_or(OwnerBatch::is_full) {
-            *at = batches.len();
-            batches.push(OwnerBatch { owner, parts: Vec::new(), bytes: 0 });
-        }
-        last_key_hash = Some(part.key_hash);
-        let batch = &mut batches[*at];
-        batch.bytes += part.command.iter().map(Bytes::len).sum::<usize>();
-        batch.parts.push(part);
-    }
-    batches
-}
-
-/// Runs a transaction whose keys all have one key hash, unless a watched key has changed.
-pub(super) async fn run_watched(
-    redis: &Redis,
-    target: Target<'_>,
-    watched: &[(Bytes, u64)],
-    commands: &[Keyed],
-) -> Reply {
-    let parts = commands.iter().flat_map(|command| &command.parts);
-    let weight = pacing::weight(parts.clone()) + watched.len();
-    match pacing::run_whole(weight, pin!(ask(redis.calls(), target, watched, parts, false))).await {
-        Ok(None) => Reply::NullArray,
-        Ok(Some(replies)) => {
-            let mut replies = replies.into_iter().map(Option::unwrap_or_default);
-            let answer = |command: &Keyed| command.answer(&mut replies);
-            Reply::Array(commands.iter().map(answer).collect())
-        }
-        Err(error) => error,
-    }
-}
-
-/// Sends commands to the owner of their keys.
-pub(super) async fn ask<'a>(
-    calls: &Arc<Calls>,
-    target: Target<'_>,
-    watched: &[(Bytes, u64)],
-    commands: impl Iterator<Item = &'a Command>,
-    is_read: bool,
-) -> Result<BatchReplies, Reply> {
-    let watched = watched.iter().map(|(key, version)| (Slice(key), *version)).collect();
-    let commands = commands.map(|command| command.iter().map(|argument| Slice(argument)).collect()).collect();
-    let batch = Batch { database: target.database, watched, commands }.encode(&calls.clock);
-    let answers = call(calls, Bytes::copy_from_slice(target.tag), batch, is_read).await?;
-    // Without the first answer, asking again could go on forever.
-    let is_valid = answers.as_ref().is_none_or(|answers| answers.first().is_some_and(Option::is_some));
-    if is_valid { Ok(answers) } else { Err(other_release()) }
-}
-
-/// Sends an encoded [`Batch`] to the owner of `tag`.
-pub(super) async fn call(calls: &Arc<Calls>, tag: Bytes, batch: Bytes, is_read: bool) -> Result<BatchReplies, Reply> {
-    let call = || CallOptions::new(SERVICE, tag.clone(), batch.clone(), CALL_TIMEOUT).idempotent(is_read);
-    let response = calls.call_across_failover(is_read, call).await;
-    codec::decode_long(&result(response.outcome)?).map_err(|_| other_release())
-}
-
-pub(super) fn other_release() -> Reply {
-    Reply::error("the owner of the key runs another release")
-}
-
-/// The answer of another node, or why there is none, in words that say whether the command may have run.
-pub(super) fn result(outcome: Outcome<Bytes>) -> Result<Bytes, Reply> {
-    match outcome {
-        Outcome::Ok(body) => Ok(body),
-        Outcome::Executed(error) => Err(Reply::error(String::from_utf8_lossy(&error))),
-        Outcome::NotExecuted(why) if why.why() == Why::NoOwner => Err(not_joined(why)),
-        Outcome::NotExecuted(why) => Err(Reply::Error(format!("TRYAGAIN it has not run: {why}"))),
-        Outcome::Unknown(why) => Err(Reply::Error(format!("UNKNOWN it may have run: {why}"))),
-    }
-}
-
-/// The answer of a node that could not join its cluster in time. Client libraries know the code, and some repeat the command.
-pub(super) fn not_joined(why: impl std::fmt::Display) -> Reply {
-    Reply::Error(format!("LOADING it has not run: {why}"))
 }

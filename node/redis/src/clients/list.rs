@@ -17,7 +17,7 @@ use crate::commands::reply::Reply;
 use crate::commands::run::syntax_error;
 
 /// The stages in which a node that shuts down closes the connections of its clients.
-#[derive(Copy, Clone, PartialEq, Eq, Debug)]
+#[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Stage {
     /// The node is not shutting down.
     Serves,
@@ -47,6 +47,8 @@ pub(super) struct Client {
     since: Instant,
     /// Whether the connection has to end.
     is_killed: AtomicBool,
+    /// Whether it has closed its side of the connection.
+    has_closed: AtomicBool,
     /// Wakes its task when it is killed, or the stage changes. A client waits before each command, and a channel would take locks for that.
     task: AtomicWaker,
     state: Lock<ClientState>,
@@ -100,6 +102,14 @@ impl Clients {
         })
     }
 
+    /// Waits until the client has gone, or the node has reached this stage.
+    pub(super) fn end_of_waiting(&self, client: &Client, stage: Stage) -> impl Future<Output = ()> {
+        std::future::poll_fn(move |context| {
+            client.task.register(context.waker());
+            if client.has_gone() || self.stage() >= stage { Poll::Ready(()) } else { Poll::Pending }
+        })
+    }
+
     pub(super) fn add(&self, stream: &TcpStream) -> Arc<Client> {
         let shown = |address: std::io::Result<SocketAddr>| address.map_or(String::new(), |address| address.to_string());
         let client = Arc::new(Client {
@@ -108,6 +118,7 @@ impl Clients {
             local: shown(stream.local_addr()),
             since: Instant::now(),
             is_killed: AtomicBool::new(false),
+            has_closed: AtomicBool::new(false),
             task: AtomicWaker::new(),
             state: Lock::default(),
         });
@@ -231,6 +242,15 @@ impl Client {
     fn kill(&self) {
         self.is_killed.store(true, Ordering::Release);
         self.task.wake();
+    }
+
+    pub(super) fn note_closed(&self) {
+        self.has_closed.store(true, Ordering::Release);
+    }
+
+    /// Whether it will probably read no further reply.
+    pub(super) fn has_gone(&self) -> bool {
+        self.is_killed() || self.has_closed.load(Ordering::Acquire)
     }
 
     pub(super) fn is_killed(&self) -> bool {

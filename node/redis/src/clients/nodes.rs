@@ -15,7 +15,8 @@ use swimring_values::replica::stored::entries::rank_of;
 use swimring_values::store::Store;
 use tokio::time::timeout;
 
-use super::keyed::{self, Keyed, not_joined, result};
+use super::calling::{not_joined, result};
+use super::keyed::{self, Keyed, Origin};
 use super::session::no_handler;
 use crate::commands::gaps::may_be_missing;
 use crate::commands::outbox::LATE_AFTER;
@@ -23,7 +24,7 @@ use crate::commands::parser::number;
 use crate::commands::reply::Reply;
 use crate::commands::run::{integer, syntax_error};
 use crate::commands::split::{Command, after_first_parts};
-use crate::commands::{DATABASES, stored_key, table, tag};
+use crate::commands::{DATABASES, stored_key, tag};
 use crate::key_listing::{self, Cursor, KeysRequest, KeysResponse, Scan, decode_appended};
 use crate::keyspace::{self, Keyspace};
 use crate::node::Redis;
@@ -166,13 +167,12 @@ async fn flush(redis: &Redis, databases: RangeInclusive<u8>) -> Result<Reply, Re
 }
 
 async fn flush_database(redis: &Redis, database: u8, has_deleted: &mut bool) -> Result<(), Reply> {
-    let delete = table::find(b"DEL").ok_or_else(Reply::default)?;
     let mut cursor = Cursor::START;
     let scan = Scan { database, cursor: 0, count: KEYS_AT_ONCE, pattern: Slice(b"*"), kind: "" };
     loop {
         let (names, next) = keys(redis, scan, cursor).await?;
         let command = std::iter::once(Bytes::from_static(b"DEL")).chain(names.into_iter().map(Bytes::from));
-        match keyed::run(redis, database, &[Keyed::new(delete, command.collect())]).await.pop() {
+        match keyed::run(Origin { redis, database, client: None }, &[Keyed::of(command.collect())]).await.pop() {
             Some(error @ Reply::Error(_)) => return Err(error),
             deleted => *has_deleted |= deleted != Some(Reply::Integer(0)),
         }

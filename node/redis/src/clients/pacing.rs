@@ -79,11 +79,6 @@ pub(super) async fn run_step<T>(weight: usize, step: impl Future<Output = T>) ->
     result
 }
 
-/// Runs work that cannot be split: at once if it is short, otherwise as one step.
-pub(super) async fn run_whole<T>(weight: usize, work: impl Future<Output = T>) -> T {
-    if weight > SHORT_WEIGHT_MAX { run_step(weight, work).await } else { work.await }
-}
-
 // They need the paused clock of tokio.
 #[cfg(test)]
 mod tests {
@@ -94,11 +89,10 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_step_that_hangs_delays_long_commands_for_a_while_and_short_ones_not_at_all() {
+    async fn a_step_that_hangs_delays_long_commands_only_for_a_while() {
         let started = Instant::now();
         let others = async {
-            assert_eq!(run_whole(1, async { started.elapsed() }).await, Duration::ZERO);
-            assert_eq!(run_whole(SHORT_WEIGHT_MAX + 1, async { started.elapsed() }).await, TURN_MAX);
+            assert_eq!(run_step(SHORT_WEIGHT_MAX + 1, async { started.elapsed() }).await, TURN_MAX);
         };
         tokio::select! {
             biased;

@@ -20,7 +20,7 @@ use swimring_values::encode;
 use swimring_values::store::{Step, Store};
 use tokio::time::{sleep, timeout};
 
-use super::keyed::{Target, ask, other_release, result};
+use super::calling::{Target, ask, other_release, result};
 use crate::commands::renames::{DUMP, RESTORE, no_such_key};
 use crate::commands::reply::Reply;
 use crate::commands::run::{VERSION, syntax_error};

@@ -1,19 +1,17 @@
 //! The commands for scripts: `EVAL`, `EVALSHA` and `SCRIPT`. A script that was sent to one node is known at all.
 
-use std::pin::pin;
-
 use bytes::Bytes;
 use swimring_membership::codec::{self, Slice};
 use swimring_ring::KEY_BYTES_MAX;
 use swimring_values::encode;
 
-use super::keyed::{Target, ask};
+use super::keyed::{Keyed, Step};
 use super::nodes::{NAMES_AT_ONCE_MAX, ask_in_time, is_flush_option};
-use super::pacing;
 use crate::commands::reply::Reply;
 use crate::commands::run::integer;
 use crate::commands::split::Command;
-use crate::commands::tag;
+use crate::commands::table::Definition;
+use crate::commands::{cross_slot, tag};
 use crate::known_scripts::{SERVICE, ScriptsRequest, ScriptsResponse};
 use crate::node::Redis;
 use crate::scripts::check;
@@ -67,8 +65,12 @@ async fn find(redis: &Redis, name: &Bytes) -> Option<Bytes> {
     Some(text)
 }
 
-/// Sends a script to the owner of its keys: `EVAL text number-of-keys key... argument...`.
-pub(super) async fn run(redis: &Redis, name: &str, database: u8, mut command: Command) -> Result<Reply, Reply> {
+/// Prepares a script for the owner of its keys: `EVAL text number-of-keys key... argument...`.
+pub(super) async fn prepare(
+    redis: &Redis,
+    definition: &'static Definition,
+    mut command: Command,
+) -> Result<Keyed, Reply> {
     let count = integer(&command[2])?;
     let count = usize::try_from(count).map_err(|_| Reply::error("Number of keys can't be negative"))?;
     let Some(keys) = command.get(3..).and_then(|rest| rest.get(..count)) else {
@@ -81,17 +83,19 @@ pub(super) async fn run(redis: &Redis, name: &str, database: u8, mut command: Co
     let mut tags = keys.iter().filter(|key| !key.is_empty()).map(|key| tag(key));
     let first_tag = tags.next().unwrap_or(b"script").to_vec();
     if tags.any(|tag| tag != first_tag) {
-        return Err(Reply::Error("CROSSSLOT Keys in request don't hash to the same slot".into()));
+        return Err(cross_slot());
     }
-    if name == "EVALSHA" {
+    let (text, digest) = if definition.spec.name.starts_with("EVALSHA") {
         let missing = || Reply::Error("NOSCRIPT No matching script. Please use EVAL.".into());
-        command[1] = find(redis, &command[1]).await.ok_or_else(missing)?;
+        (find(redis, &command[1]).await.ok_or_else(missing)?, command[1].to_ascii_lowercase())
     } else {
-        redis.common.scripts.add(&command[1]);
-    }
-    command[0] = Bytes::from_static(b"EVAL");
-    let target = Target { database, tag: &first_tag };
-    let asked = pin!(ask(redis.calls(), target, &[], std::iter::once(&command), false));
-    let answers = pacing::run_whole(pacing::weight([&command]), asked).await?;
-    Ok(answers.and_then(|answers| answers.into_iter().next()).flatten().unwrap_or_default())
+        (command[1].clone(), redis.common.scripts.add(&command[1]).into_bytes())
+    };
+    command[0] = if definition.spec.is_read { "EVALSHA_RO" } else { "EVALSHA" }.into();
+    command[1] = digest.into();
+    Ok(Keyed::in_program(
+        definition,
+        command,
+        Step { tag: first_tag.into(), text: Some(text), answers_with_map: false },
+    ))
 }

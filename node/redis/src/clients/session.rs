@@ -4,22 +4,27 @@ use bytes::Bytes;
 use std::sync::Arc;
 use tokio::time::Instant;
 
+use self::routing::{Routed, Sequence};
 use self::transactions::{Transaction, Watched};
 use super::backlog::Backlog;
-use super::keyed::{self, Keyed};
+use super::calling::not_joined;
+use super::keyed::{self, Keyed, Origin};
 use super::list::{Client, ClientState, Library, Stage};
 use super::pubsub::{self, Subscriptions};
 use super::{CLIENTS_MAX, LOGIN_TIMEOUT, MOVE_SECONDS, Shared, info, nodes, pacing, renames, scripts};
+use crate::commands::blocking::Blocking;
 use crate::commands::parser::HTTP;
 use crate::commands::reply::Reply;
 use crate::commands::run::{CommandResult, wrong_number};
 use crate::commands::split::Command;
 use crate::commands::table::{self, Definition, Family, Keys, Spec, count_keys};
-use crate::commands::{check_key, database_of};
+use crate::commands::{check_key, cross_slot, database_of, tag};
 use crate::counts;
 use crate::keyspace::Keyspace;
+use crate::service::common_commands;
 
 mod identity;
+mod routing;
 mod transactions;
 
 /// How much of the arguments an error for an unknown command repeats.
@@ -42,6 +47,8 @@ pub(super) struct Session {
     watched: Watched,
     notice: MoveNotice,
     reply_mode: ReplyMode,
+    /// A blocking command, which runs once the replies before it are sent.
+    blocked: Option<Box<Blocking>>,
 }
 
 /// What happens to a client besides its commands.
@@ -91,7 +98,16 @@ impl Session {
             watched: Watched::default(),
             notice: MoveNotice::default(),
             reply_mode: ReplyMode::default(),
+            blocked: None,
         }
+    }
+
+    pub(super) fn listing(&self) -> Arc<Client> {
+        Arc::clone(&self.client)
+    }
+
+    fn origin(&self) -> Origin<'_> {
+        Origin { redis: &self.shared.redis, database: self.database, client: Some(&self.client) }
     }
 
     pub(super) fn is_authenticated(&self) -> bool {
@@ -193,7 +209,7 @@ impl Session {
         let spec = &definition.spec;
         let is_plain = self.is_authenticated && self.transaction.is_none() && self.reply_mode == ReplyMode::All;
         self.check_known(definition, command).ok().filter(|()| is_plain)?;
-        let reply = keyed::run_single(&self.shared.redis, self.database, command, spec.is_read).await?;
+        let reply = keyed::run_single(&self.shared.redis, self.database, definition, command).await?;
         self.count_commands(1);
         if spec.is_read {
             self.shared.redis.common.statistics.count_read(&reply);
@@ -203,8 +219,12 @@ impl Session {
         Some(reply)
     }
 
-    /// Runs commands that have arrived together, and returns their answers. If these get too long, the last commands are left.
+    /// Runs commands that have arrived together, and returns their answers. If these get too long, or one blocks, the last commands are left.
     pub(super) async fn run(&mut self, commands: &mut Vec<Command>) -> Vec<Reply> {
+        self.run_as(Sequence::Pipeline, commands).await
+    }
+
+    async fn run_as(&mut self, sequence: Sequence, commands: &mut Vec<Command>) -> Vec<Reply> {
         if commands.is_empty() {
             return Vec::new();
         }
@@ -217,19 +237,24 @@ impl Session {
         for command in left.by_ref() {
             let definition = self.check(&command);
             last = definition.as_ref().map_or("", |definition| definition.spec.name);
-            if let Ok(Definition { spec, .. }) = definition
-                && self.transaction.is_none()
-                && self.reply_mode == ReplyMode::All
-                && is_keyed(spec, &command)
-            {
-                keyed.push(Keyed::new(spec, command));
-                continue;
-            }
             let counted = replies.len();
-            replies.extend(self.run_keyed(&mut keyed).await);
-            replies.extend(Box::pin(self.answer_one(definition, command)).await);
+            let is_plain = self.transaction.is_none() && self.reply_mode == ReplyMode::All;
+            let routed = match definition {
+                Ok(definition) if is_plain => self.route(sequence, definition, command).await,
+                definition => Routed::Alone(definition, command),
+            };
+            if !routed.may_follow(sequence, keyed.last()) {
+                replies.extend(self.run_keyed(&mut keyed).await);
+            }
+            match routed {
+                Routed::ToOwners(command) => keyed.push(command),
+                Routed::Blocks(command) => self.blocked = Some(command),
+                Routed::Alone(definition, command) => {
+                    replies.extend(Box::pin(self.answer_one(definition, command)).await)
+                }
+            }
             reply_bytes += replies[counted..].iter().map(Reply::memory).sum::<usize>();
-            if self.is_over || reply_bytes > keyed::ANSWER_BYTES_MAX {
+            if self.is_over || self.is_blocked() || reply_bytes > keyed::ANSWER_BYTES_MAX {
                 break;
             }
         }
@@ -277,12 +302,19 @@ impl Session {
             return self.queue(command);
         }
         let ran = match spec.keys {
-            _ if is_keyed(spec, &command) => {
-                Ok(keyed::run(redis, database, &[Keyed::new(spec, command)]).await.pop().unwrap_or_default())
-            }
+            _ if is_keyed(spec, &command) => Ok(self.run_alone(Keyed::new(definition, command)).await),
             Keys::Nodes => Ok(nodes::run(redis, spec.name, database, &command).await),
-            Keys::Script => scripts::run(redis, spec.name, database, command).await,
-            Keys::One => renames::run(redis.calls(), spec.name, database, &command).await,
+            Keys::Script if definition.family == Family::Blocking => {
+                self.run_without_waiting(spec.name, &command).await
+            }
+            Keys::Script => match scripts::prepare(redis, definition, command).await {
+                Ok(script) => Ok(self.run_alone(script).await),
+                Err(error) => Err(error),
+            },
+            Keys::One if definition.family == Family::Renames => {
+                renames::run(redis.calls(), spec.name, database, &command).await
+            }
+            Keys::One => Err(cross_slot()),
             _ => self.run_here(definition, command).await,
         };
         ran.unwrap_or_else(|error| error)
@@ -308,7 +340,11 @@ impl Session {
         if commands.is_empty() {
             return Vec::new();
         }
-        keyed::run(&self.shared.redis, self.database, &std::mem::take(commands)).await
+        keyed::run(self.origin(), &std::mem::take(commands)).await
+    }
+
+    async fn run_alone(&self, command: Keyed) -> Reply {
+        keyed::run(self.origin(), &[command]).await.pop().unwrap_or_default()
     }
 
     /// Finds the command, and refuses what cannot run.
@@ -341,11 +377,9 @@ impl Session {
             && let Some(store) = self.shared.redis.store()
         {
             if store.is_awaiting_nodes() {
-                return Err(keyed::not_joined("the cluster waits for nodes with saved values, see `swimring status`"));
+                return Err(not_joined("the cluster waits for nodes with saved values, see `swimring status`"));
             }
-            if !store.has_collections() && definition.needs_collections {
-                return Err(definition.not_yet());
-            }
+            definition.check_release(common_commands(store))?;
         }
         let is_allowed =
             || definition.family == Family::Subscriptions || matches!(spec.name, "PING" | "QUIT" | "RESET");
@@ -381,7 +415,9 @@ impl Session {
             | Family::Hashes
             | Family::Lists
             | Family::Sets
-            | Family::SortedSets => Err(no_handler(name)),
+            | Family::SortedSets
+            | Family::Streams
+            | Family::Blocking => Err(no_handler(name)),
         }
     }
 
@@ -482,7 +518,8 @@ fn keys_of<'a>(spec: &Spec, command: &'a Command) -> impl Iterator<Item = &'a By
 /// Whether owners run the command, each for keys that live together.
 fn is_keyed(spec: &Spec, command: &Command) -> bool {
     match spec.keys {
-        Keys::One if spec.has_two_keys() => !renames::is_apart(command),
+        Keys::One if spec.name == "COPY" => !renames::is_apart(command),
+        Keys::One if spec.has_two_keys() => tag(&command[1]) == tag(&command[2]),
         Keys::One | Keys::Each | Keys::Pairs => true,
         Keys::None | Keys::Nodes | Keys::Script => false,
     }

@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use smallvec::SmallVec;
-use swimring_forwarder::{Outcome, Unknown};
 use swimring_membership::NodeId;
 use swimring_runtime::calls::lanes::yield_once;
 use swimring_runtime::lock::Lock;
@@ -15,12 +14,12 @@ use swimring_values::store::Store;
 use tokio::sync::oneshot;
 
 use self::turn::Turns;
-use super::keyed::{call, result};
+use super::calling::{Failure, call};
 use crate::commands::reply::Reply;
 use crate::commands::split::Command;
 use crate::commands::tag;
 use crate::node::Redis;
-use crate::service::{COMMANDS_MAX, SharedBatch, unix_ms};
+use crate::service::{COMMANDS_MAX, SharedBatch, Ticket, unix_ms};
 
 mod turn;
 
@@ -43,7 +42,7 @@ pub(super) struct Route {
 }
 
 /// The answers to the commands of one client. Commands without one have not run.
-pub(super) type Replies = Result<SmallVec<[Option<Reply>; 1]>, Reply>;
+pub(super) type Replies = Result<SmallVec<[Option<Reply>; 1]>, Failure>;
 
 /// A call that has not left yet.
 struct Call {
@@ -80,6 +79,7 @@ pub(super) fn ask<'a>(
     redis: &Redis,
     route: Route,
     commands: impl ExactSizeIterator<Item = &'a Command>,
+    tickets: &[(usize, Ticket)],
 ) -> impl Future<Output = Replies> {
     let (client, replies) = oneshot::channel();
     let count = commands.len();
@@ -91,7 +91,7 @@ pub(super) fn ask<'a>(
         calls.push(Call { tag, batch: SharedBatch::new(route.database), clients: Vec::with_capacity(16) });
     }
     let call = calls.last_mut().expect("there is one now");
-    call.batch.push(commands);
+    call.batch.push(commands, tickets);
     call.clients.push((client, count));
     open.added += 1;
     let is_first = open.added == 1;
@@ -99,7 +99,7 @@ pub(super) fn ask<'a>(
     if is_first {
         tokio::spawn(send_all(redis.clone()));
     }
-    async { replies.await.unwrap_or_else(|_| result(Outcome::Unknown(Unknown::Lost)).map(|_| SmallVec::new())) }
+    async { replies.await.unwrap_or_else(|_| Err(Failure::lost())) }
 }
 
 /// Waits for the commands that have arrived already, and makes the calls.

@@ -10,9 +10,28 @@ pub(crate) struct Statistics {
     commands: AtomicU64,
     hits: AtomicU64,
     misses: AtomicU64,
+    blocked: AtomicU64,
+}
+
+/// Counts a client as blocked until it is dropped.
+pub(super) struct BlockedClient<'a>(&'a Statistics);
+
+impl Drop for BlockedClient<'_> {
+    fn drop(&mut self) {
+        self.0.blocked.fetch_sub(1, Relaxed);
+    }
 }
 
 impl Statistics {
+    pub(super) fn count_blocked(&self) -> BlockedClient<'_> {
+        self.blocked.fetch_add(1, Relaxed);
+        BlockedClient(self)
+    }
+
+    pub(super) fn blocked(&self) -> u64 {
+        self.blocked.load(Relaxed)
+    }
+
     pub(super) fn count_commands(&self, commands: usize) {
         self.commands.fetch_add(commands as u64, Relaxed);
     }

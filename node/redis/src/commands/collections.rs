@@ -44,9 +44,11 @@ impl<W> Database<'_, W> {
         }
         let stored = inline_key(self.number, key);
         let expires = self.expires(key);
-        if self.store.is_too_long(stored.len() + held.whole_bytes() + growth(edits).1) {
+        let (added_elements, added_bytes) = growth(edits);
+        if added_elements > 0 && self.store.is_too_long_collection(stored.len() + held.whole_bytes() + added_bytes) {
             return Err(Reply::error(
-                "the collection would be too long to move to another node: spread it over several keys",
+                "the collection would be too long to move to another node: spread it over several keys. The limit is 16 MiB, \
+                 or 2 GB with --majority once all nodes are upgraded",
             ));
         }
         if self.entry(key).and_then(Entry::collection).is_some() {
@@ -55,7 +57,7 @@ impl<W> Database<'_, W> {
             self.store.edit(self.now, self.place, &stored, edits, self.terms(expires)).map_err(|_| full())?;
             return Ok(self.entry(key).and_then(Entry::collection).map_or(0, Collection::len));
         }
-        if self.store.are_too_many(growth(edits).0) {
+        if self.store.are_too_many(added_elements) {
             return Err(full());
         }
         held.apply(edits);

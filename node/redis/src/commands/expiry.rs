@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use swimring_membership::Instant;
+use swimring_values::replica::stored::collection::Kind;
 use swimring_values::replica::stored::entries::Entry;
 
 use super::inline_key;
@@ -153,6 +154,10 @@ impl<W> Database<'_, W> {
 
     /// Stores the value of a key again, with another time of expiry.
     pub(super) fn expire_at(&mut self, key: &[u8], expires: Option<Instant>) -> Result<(), Reply> {
+        let is_stream = self.entry(key).is_some_and(|entry| Kind::of(entry.content().value()) == Some(Kind::Stream));
+        if is_stream && !self.store.has_queues() {
+            return Err(Reply::error("a stream cannot change until all nodes of the cluster are upgraded"));
+        }
         if self.entry(key).and_then(Entry::collection).is_some() {
             let stored = inline_key(self.number, key);
             return self.store.edit(self.now, self.place, &stored, &[], self.terms(expires)).map_err(|_| full());

@@ -7,10 +7,34 @@ use super::collections::{count, how_many, positions, value_of};
 use super::reply::Reply;
 use super::run::{CommandResult, Database, KeyCommand, integer, syntax_error, wrong_number};
 
+mod search;
+
+/// An end of a list.
+#[derive(Copy, Clone, PartialEq, Eq)]
+pub(super) enum Side {
+    Left,
+    Right,
+}
+
+impl Side {
+    pub(super) fn parse(word: &[u8]) -> Result<Self, Reply> {
+        match &*word.to_ascii_uppercase() {
+            b"LEFT" => Ok(Self::Left),
+            b"RIGHT" => Ok(Self::Right),
+            _ => Err(syntax_error()),
+        }
+    }
+}
+
 pub(super) fn dispatch<W>(database: &mut Database<'_, W>, command: KeyCommand<'_>) -> CommandResult {
     let KeyCommand { name, key, arguments } = command;
-    // Redis looks at these arguments before the key.
     match (name, arguments) {
+        ("LPOS", [value, options @ ..]) => return search::positions_of(database, key, value, options),
+        ("RPOPLPUSH", [destination]) => return move_element(database, key, Side::Right, destination, Side::Left),
+        ("LMOVE", [destination, from, to]) => {
+            return move_element(database, key, Side::parse(from)?, destination, Side::parse(to)?);
+        }
+        // Redis looks at these arguments before the key.
         ("LRANGE" | "LTRIM", [first, last]) => {
             integer(first)?;
             integer(last)?;
@@ -72,6 +96,27 @@ pub(super) fn dispatch<W>(database: &mut Database<'_, W>, command: KeyCommand<'_
         }
         _ => return Err(syntax_error()),
     })
+}
+
+/// Pushes before it pops, because only the push can be refused.
+fn move_element<W>(
+    database: &mut Database<'_, W>,
+    source: &[u8],
+    from: Side,
+    destination: &[u8],
+    to: Side,
+) -> CommandResult {
+    let last_on = |list: &Collection| if from == Side::Left { 0 } else { list.len().saturating_sub(1) };
+    let list = database.collection(source, Kind::List)?;
+    let Some(element) = list.at(last_on(&list)).cloned() else { return Ok(Reply::Null) };
+    drop(list);
+    let target = database.collection(destination, Kind::List)?;
+    let push = Edit::Insert(if to == Side::Left { 0 } else { target.len() }, Slice(element.value()));
+    database.edit(destination, target, &encode_edits([push]))?;
+    let list = database.collection(source, Kind::List)?;
+    let at = last_on(&list);
+    database.cut(source, list, at..at + 1)?;
+    Ok(value_of(&element))
 }
 
 fn is_after(side: &[u8]) -> Result<bool, Reply> {

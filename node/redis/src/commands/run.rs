@@ -10,7 +10,7 @@ use swimring_values::replica::{Basis, Replica, WriteOptions};
 use super::parser::number;
 use super::reply::Reply;
 use super::table::{self, Family, count_keys};
-use super::{check_key, generic, hashes, inline_key, lists, renames, sets, sorted_sets, strings};
+use super::{check_key, generic, hashes, inline_key, lists, renames, sets, sorted_sets, streams, strings};
 
 /// The first byte of a stored string. `counter::COUNTER` and `collection::Kind` have those of the other types. To clients, a
 /// counter is a string too.
@@ -85,7 +85,9 @@ impl<W> Database<'_, W> {
             Family::Lists => lists::dispatch(self, command),
             Family::Sets => sets::dispatch(self, command),
             Family::SortedSets => sorted_sets::dispatch(self, command),
-            Family::Connection
+            Family::Streams => streams::dispatch(self, command),
+            Family::Blocking
+            | Family::Connection
             | Family::Server
             | Family::Transactions
             | Family::Scripts
@@ -212,6 +214,7 @@ pub fn kind_of(entry: &Entry) -> &'static str {
         Some(Kind::List) => "list",
         Some(Kind::Set) => "set",
         Some(Kind::SortedSet) => "zset",
+        Some(Kind::Stream) => "stream",
         None => "string",
     }
 }

@@ -6,11 +6,11 @@ use swimring_values::replica::stored::counter::{COUNTER, Counter};
 use swimring_values::replica::stored::entries::Entry;
 
 use super::expiry::{Expiry, TimeFormat};
-use super::inline_key;
 use super::number::add;
 use super::parser::number;
 use super::reply::Reply;
 use super::run::{CommandResult, Database, KeyCommand, STRING, integer, syntax_error, wrong_kind};
+use super::{bit_fields, inline_key};
 
 pub(super) fn dispatch<W>(database: &mut Database<'_, W>, command: KeyCommand<'_>, basis: Basis) -> CommandResult {
     let KeyCommand { name, key, arguments } = command;
@@ -40,6 +40,7 @@ pub(super) fn dispatch<W>(database: &mut Database<'_, W>, command: KeyCommand<'_
             let value = database.string(key)?.unwrap_or_default();
             Ok(Reply::text(range(&value, integer(first)?, integer(last)?)))
         }
+        ("BITFIELD" | "BITFIELD_RO", _) => bit_fields::run(database, command),
         ("INCR", []) => database.add(key, 1),
         ("DECR", []) => database.add(key, -1),
         ("INCRBY", [by]) => database.add(key, integer(by)?),
@@ -86,7 +87,7 @@ impl<'a> SetOptions<'a> {
 }
 
 impl<W> Database<'_, W> {
-    fn string(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Reply> {
+    pub(super) fn string(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Reply> {
         match self.entry(key).map(|entry| entry.content().value()) {
             None => Ok(None),
             Some([STRING, string @ ..]) => {

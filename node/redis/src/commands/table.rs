@@ -16,7 +16,7 @@ pub enum Keys {
     Each,
     /// Keys and values alternate.
     Pairs,
-    /// After the script and their number. They have one key hash, whose owner runs the script.
+    /// Other arguments say where they are, as in `EVAL` and `XREAD`. Those of a script have one key hash, whose owner runs it.
     Script,
     /// All nodes run a part.
     Nodes,
@@ -57,7 +57,7 @@ impl Spec {
 
 /// The number of keys that follow the name in a command for one owner. The name has to be in upper case if there are two.
 pub fn count_keys(name: &[u8]) -> usize {
-    if matches!(name, b"RENAME" | b"RENAMENX" | b"COPY") { 2 } else { 1 }
+    if matches!(name, b"RENAME" | b"RENAMENX" | b"COPY" | b"LMOVE" | b"RPOPLPUSH") { 2 } else { 1 }
 }
 
 /// The group of handlers that runs a command.
@@ -72,7 +72,9 @@ pub(crate) enum Family {
     Lists,
     Sets,
     SortedSets,
+    Streams,
     // At the node to which the client is connected.
+    Blocking,
     Connection,
     Server,
     Transactions,
@@ -88,35 +90,66 @@ pub(crate) enum Family {
 pub(crate) struct Definition {
     pub(crate) spec: Spec,
     pub(crate) family: Family,
-    /// Whether the command came with sets and sorted sets, so that nodes of 0.1.1 or earlier cannot run it.
-    pub(crate) needs_collections: bool,
+    since: Since,
+}
+
+/// The format that all members need for a command.
+#[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) enum Since {
+    Always,
+    /// 0.1.2.
+    Collections,
+    /// 0.1.5.
+    Queues,
 }
 
 impl Definition {
     const fn since_collections(self) -> Self {
-        Self { needs_collections: true, ..self }
+        Self { since: Since::Collections, ..self }
     }
 
-    /// The error for a command that needs collections while some members lack them.
-    pub(crate) fn not_yet(&self) -> Reply {
-        Reply::error(format_args!("{} is not available until all nodes of the cluster are upgraded", self.spec.name))
+    const fn since_queues(self) -> Self {
+        Self { since: Since::Queues, ..self }
+    }
+
+    /// Refuses a command that needs more than all members have.
+    pub(crate) fn check_release(&self, common: Since) -> Result<(), Reply> {
+        if self.since <= common {
+            return Ok(());
+        }
+        Err(Reply::error(format_args!(
+            "{} is not available until all nodes of the cluster are upgraded",
+            self.spec.name
+        )))
     }
 }
 
 const fn read(name: &'static str, arity: i8, keys: Keys, family: Family) -> Definition {
-    Definition { spec: Spec { name, arity, keys, is_read: true }, family, needs_collections: false }
+    Definition { spec: Spec { name, arity, keys, is_read: true }, family, since: Since::Always }
 }
 
 const fn write(name: &'static str, arity: i8, keys: Keys, family: Family) -> Definition {
-    Definition { spec: Spec { name, arity, keys, is_read: false }, family, needs_collections: false }
+    Definition { spec: Spec { name, arity, keys, is_read: false }, family, since: Since::Always }
 }
 
-const COUNT: usize = 131;
+const COUNT: usize = 155;
+/// The length of [`COMMANDS`], which a release has frozen.
+const RELEASED_COUNT: usize = 131;
 
 /// The commands of clients, sorted by name.
 static TABLE: [Definition; COUNT] = [
     write("APPEND", 3, Keys::One, Family::Strings),
     read("AUTH", -2, Keys::None, Family::Connection),
+    write("BITFIELD", -2, Keys::One, Family::Strings).since_queues(),
+    read("BITFIELD_RO", -2, Keys::One, Family::Strings).since_queues(),
+    write("BLMOVE", 6, Keys::Script, Family::Blocking).since_queues(),
+    write("BLMPOP", -5, Keys::Script, Family::Blocking).since_queues(),
+    write("BLPOP", -3, Keys::Script, Family::Blocking).since_queues(),
+    write("BRPOP", -3, Keys::Script, Family::Blocking).since_queues(),
+    write("BRPOPLPUSH", 4, Keys::Script, Family::Blocking).since_queues(),
+    write("BZMPOP", -5, Keys::Script, Family::Blocking).since_queues(),
+    write("BZPOPMAX", -3, Keys::Script, Family::Blocking).since_queues(),
+    write("BZPOPMIN", -3, Keys::Script, Family::Blocking).since_queues(),
     read("CLIENT", -2, Keys::None, Family::Connection),
     read("CLUSTER", -2, Keys::None, Family::Server),
     read("COMMAND", -1, Keys::None, Family::Server),
@@ -130,6 +163,8 @@ static TABLE: [Definition; COUNT] = [
     read("ECHO", 2, Keys::None, Family::Connection),
     write("EVAL", -3, Keys::Script, Family::Scripts),
     write("EVALSHA", -3, Keys::Script, Family::Scripts),
+    read("EVALSHA_RO", -3, Keys::Script, Family::Scripts).since_queues(),
+    read("EVAL_RO", -3, Keys::Script, Family::Scripts).since_queues(),
     read("EXEC", 1, Keys::None, Family::Transactions),
     read("EXISTS", -2, Keys::Each, Family::Generic),
     write("EXPIRE", -3, Keys::One, Family::Generic),
@@ -165,7 +200,10 @@ static TABLE: [Definition; COUNT] = [
     read("LINDEX", 3, Keys::One, Family::Lists),
     write("LINSERT", 5, Keys::One, Family::Lists).since_collections(),
     read("LLEN", 2, Keys::One, Family::Lists),
+    write("LMOVE", 5, Keys::One, Family::Lists).since_queues(),
+    write("LMPOP", -4, Keys::Script, Family::Blocking).since_queues(),
     write("LPOP", -2, Keys::One, Family::Lists).since_collections(),
+    read("LPOS", -3, Keys::One, Family::Lists).since_queues(),
     write("LPUSH", -3, Keys::One, Family::Lists),
     write("LPUSHX", -3, Keys::One, Family::Lists).since_collections(),
     read("LRANGE", 4, Keys::One, Family::Lists),
@@ -190,6 +228,7 @@ static TABLE: [Definition; COUNT] = [
     write("RENAMENX", 3, Keys::One, Family::Renames),
     read("RESET", 1, Keys::None, Family::Connection),
     write("RPOP", -2, Keys::One, Family::Lists).since_collections(),
+    write("RPOPLPUSH", 3, Keys::One, Family::Lists).since_queues(),
     write("RPUSH", -3, Keys::One, Family::Lists),
     write("RPUSHX", -3, Keys::One, Family::Lists).since_collections(),
     write("SADD", -3, Keys::One, Family::Sets).since_collections(),
@@ -224,11 +263,19 @@ static TABLE: [Definition; COUNT] = [
     read("UNSUBSCRIBE", -1, Keys::None, Family::Subscriptions),
     read("UNWATCH", 1, Keys::None, Family::Transactions),
     read("WATCH", -2, Keys::None, Family::Transactions),
+    write("XADD", -5, Keys::One, Family::Streams).since_queues(),
+    write("XDEL", -3, Keys::One, Family::Streams).since_queues(),
+    read("XLEN", 2, Keys::One, Family::Streams).since_queues(),
+    read("XRANGE", -4, Keys::One, Family::Streams).since_queues(),
+    read("XREAD", -4, Keys::Script, Family::Blocking).since_queues(),
+    read("XREVRANGE", -4, Keys::One, Family::Streams).since_queues(),
+    write("XTRIM", -4, Keys::One, Family::Streams).since_queues(),
     write("ZADD", -4, Keys::One, Family::SortedSets).since_collections(),
     read("ZCARD", 2, Keys::One, Family::SortedSets).since_collections(),
     read("ZCOUNT", 4, Keys::One, Family::SortedSets).since_collections(),
     write("ZINCRBY", 4, Keys::One, Family::SortedSets).since_collections(),
     read("ZLEXCOUNT", 4, Keys::One, Family::SortedSets).since_collections(),
+    write("ZMPOP", -4, Keys::Script, Family::Blocking).since_queues(),
     read("ZMSCORE", -3, Keys::One, Family::SortedSets).since_collections(),
     write("ZPOPMAX", -2, Keys::One, Family::SortedSets).since_collections(),
     write("ZPOPMIN", -2, Keys::One, Family::SortedSets).since_collections(),
@@ -255,16 +302,25 @@ pub(crate) static READ_VERSION: Definition = read(VERSION, 2, Keys::One, Family:
 static INTERNAL: [Definition; 3] =
     [READ_VERSION, read(DUMP, 2, Keys::One, Family::Renames), write(RESTORE, -4, Keys::One, Family::Renames)];
 
-/// All commands, sorted by name.
-pub const COMMANDS: [Spec; COUNT] = {
-    let mut specs = [TABLE[0].spec; COUNT];
+/// The commands of 0.1.4, sorted by name. [`find`] also knows the later ones.
+pub const COMMANDS: [Spec; RELEASED_COUNT] = {
+    let mut specs = [TABLE[0].spec; RELEASED_COUNT];
+    let mut filled = 0;
     let mut at = 0;
     while at < COUNT {
-        specs[at] = TABLE[at].spec;
+        if !matches!(TABLE[at].since, Since::Queues) {
+            specs[filled] = TABLE[at].spec;
+            filled += 1;
+        }
         at += 1;
     }
     specs
 };
+
+/// All commands, sorted by name.
+pub fn all() -> impl ExactSizeIterator<Item = &'static Spec> {
+    TABLE.iter().map(|definition| &definition.spec)
+}
 
 /// No command has a longer name.
 const NAME_BYTES_MAX: usize = size_of::<u128>();
@@ -319,9 +375,9 @@ mod tests {
     #[test]
     fn every_command_is_found() {
         let is_found = |spec: &Spec| find(spec.name.as_bytes()).is_some_and(|found| found.name == spec.name);
-        assert!(COMMANDS.iter().all(is_found));
+        assert!(all().chain(&COMMANDS).all(is_found));
         assert!(find(b"get").is_some_and(|found| found.name == "GET"));
-        assert!(find(b"BLPOP").is_none());
+        assert!(find(b"XGROUP").is_none());
         assert!(find(b"GET\0").is_none());
         assert!(find(&[b'x'; 1_000]).is_none());
     }

@@ -1,4 +1,4 @@
-//! Functions of the libraries `cjson`, `bit` and `redis` that are written in Rust.
+//! Functions of the libraries `cjson`, `cmsgpack`, `bit` and `redis` that are written in Rust.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -7,6 +7,7 @@ use mlua::{IntoLuaMulti, Lua, LuaString, MultiValue, Table, Value, Variadic};
 
 use super::json::{self, Problem};
 use super::meter::Meter;
+use super::msgpack;
 use crate::commands::REDIS_VERSION;
 use crate::known_scripts::name_of;
 
@@ -25,6 +26,7 @@ pub(super) fn add(lua: &Lua, host: &Table, meter: &Rc<Meter>) -> mlua::Result<()
     };
     host.raw_set("encode", lua.create_function(encode)?)?;
     host.raw_set("decode", lua.create_function(decode)?)?;
+    add_msgpack(lua, host, meter)?;
     host.raw_set("depth_max", json::DEPTH_MAX)?;
     host.raw_set("null", Value::NULL)?;
     host.raw_set("sha1hex", lua.create_function(|_, text: LuaString| Ok(name_of(&text.as_bytes())))?)?;
@@ -33,10 +35,29 @@ pub(super) fn add(lua: &Lua, host: &Table, meter: &Rc<Meter>) -> mlua::Result<()
     host.raw_set("bit", bits(lua)?)
 }
 
-fn returned<T>(
+/// `pack` takes one value. `unpack` takes a string and an offset, and returns the next offset and the value.
+fn add_msgpack(lua: &Lua, host: &Table, meter: &Rc<Meter>) -> mlua::Result<()> {
+    let packing = Rc::clone(meter);
+    let unpacking = Rc::clone(meter);
+    let pack = move |lua: &Lua, value: Value| {
+        let mut packed = packing.output();
+        msgpack::pack(&packing, &value, 0, &mut packed)?;
+        lua.create_string(packed.into_bytes())
+    };
+    let unpack = move |lua: &Lua, (packed, offset): (LuaString, usize)| {
+        let packed = packed.as_bytes();
+        let mut rest = packed.get(offset..).unwrap_or_default();
+        let unpacked = msgpack::unpack(lua, &unpacking, &mut rest, 0);
+        returned(lua, unpacked, |value| Ok((packed.len() - rest.len(), value)))
+    };
+    host.raw_set("pack", lua.create_function(pack)?)?;
+    host.raw_set("unpack", lua.create_function(unpack)?)
+}
+
+fn returned<T, V: IntoLuaMulti>(
     lua: &Lua,
     result: Result<T, Problem>,
-    value: impl FnOnce(T) -> mlua::Result<Value>,
+    value: impl FnOnce(T) -> mlua::Result<V>,
 ) -> mlua::Result<MultiValue> {
     match result {
         Ok(result) => value(result)?.into_lua_multi(lua),

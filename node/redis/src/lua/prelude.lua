@@ -237,12 +237,38 @@ function cjson.encode_invalid_numbers(setting)
     return chosen
 end
 
+-- MessagePack
+
+local cmsgpack = { _NAME = "cmsgpack", _VERSION = "lua-cmsgpack 0.4.0" }
+
+function cmsgpack.pack(...)
+    local values, count = { ... }, select("#", ...)
+    if count == 0 then error("bad argument #0 to 'pack' (MessagePack pack needs input.)", 2) end
+    for at = 1, count do values[at] = host.pack(values[at]) end
+    return table.concat(values)
+end
+
+-- Returns the offset of the rest, or -1 at the end, and up to `limit` values.
+function cmsgpack.unpack_limit(packed, limit, offset)
+    local values, count, length = {}, 0, text.len(packed)
+    offset = offset or 0
+    if offset < 0 or offset > length or limit < 0 then error("Invalid request to unpack with this offset and limit.", 2) end
+    while offset < length and count < limit do
+        count = count + 1
+        offset, values[count] = checked(host.unpack(packed, offset))
+    end
+    return offset < length and offset or -1, lists.unpack(values, 1, count)
+end
+
+function cmsgpack.unpack_one(packed, offset) return cmsgpack.unpack_limit(packed, 1, offset) end
+function cmsgpack.unpack(packed) return select(2, cmsgpack.unpack_limit(packed, math.huge)) end
+
 -- What scripts see
 
 local globals = {
     _VERSION = _VERSION, assert = assert, error = error, getmetatable = getmetatable, ipairs = ipairs, next = next, pairs = pairs,
     pcall = protected, rawequal = rawequal, rawget = rawget, select = select, tonumber = tonumber, tostring = tostring, type = type,
-    bit = lock(host.bit), cjson = lock(cjson), math = lock(math), redis = lock(redis), string = lock(text),
+    bit = lock(host.bit), cjson = lock(cjson), cmsgpack = lock(cmsgpack), math = lock(math), redis = lock(redis), string = lock(text),
     table = lock(list), unpack = lists.unpack,
 }
 

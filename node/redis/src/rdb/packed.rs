@@ -133,3 +133,45 @@ fn skip_back_length(length: usize, bytes: &mut &[u8]) -> Option<()> {
     }
     (read == length).then_some(())
 }
+
+/// Builds a listpack.
+#[derive(Default)]
+pub(super) struct Listpack {
+    elements: Vec<u8>,
+    count: usize,
+}
+
+impl Listpack {
+    pub(super) fn integer(&mut self, number: i64) {
+        match number {
+            0..0x80 => self.push(&[number as u8], &[]),
+            _ => self.push(&[0xf4], &number.to_le_bytes()),
+        }
+    }
+
+    pub(super) fn string(&mut self, string: &[u8]) {
+        match string.len() {
+            length @ ..0x40 => self.push(&[0x80 | length as u8], string),
+            length => self.push(&[&[0xf0], &(length as u32).to_le_bytes()[..]].concat(), string),
+        }
+    }
+
+    fn push(&mut self, head: &[u8], body: &[u8]) {
+        self.elements.extend_from_slice(head);
+        self.elements.extend_from_slice(body);
+        self.count += 1;
+        let length = head.len() + body.len();
+        // The thresholds of Redis's `lpEncodeBacklen`.
+        let groups = 1 + [128, 16_383, 2_097_151, 268_435_455].iter().filter(|from| length >= **from).count();
+        for group in (0..groups).rev() {
+            let continues = if group + 1 < groups { 0x80 } else { 0 };
+            self.elements.push((length >> (7 * group)) as u8 & 0x7f | continues);
+        }
+    }
+
+    pub(super) fn finish(self) -> Vec<u8> {
+        let count = u16::try_from(self.count).unwrap_or(u16::MAX);
+        let bytes = (size_of::<u32>() + size_of::<u16>() + self.elements.len() + 1) as u32;
+        [&bytes.to_le_bytes()[..], &count.to_le_bytes(), &self.elements, &[END]].concat()
+    }
+}

@@ -6,12 +6,14 @@ use swimring_membership::codec::{self, Blob};
 
 use super::input::{Input, Read};
 use super::packed::{self, Element, Unpack};
-use super::record::{Built, Collection, HASH, LIST, SET, SORTED_SET, STRING};
+use super::record::{Built, Collection, HASH, LIST, SET, SORTED_SET, STREAM, STRING};
 use super::{
     FORMAT_FIELD, FORMAT_VERSION, Item, KEY_BYTES_MAX, KeyParts, OWN_VALUE_BYTES_MAX, ReadError, Reason, Record,
-    Skipped, VALUE_BYTES_MAX, VALUE_FIELD, code, skipping,
+    Skipped, VALUE_BYTES_MAX, VALUE_FIELD, code, skipping, streams,
 };
+use crate::commands::streams::entry::{self, StreamId};
 use crate::commands::{DATABASES, stored_key};
+use swimring_values::replica::stored::collection;
 
 /// The longest name that is read in order to report it, in bytes.
 const NAME_BYTES_MAX: usize = 1 << 20;
@@ -136,7 +138,7 @@ impl<R: BufRead> Reader<R> {
     }
 
     fn key(&mut self, code: u8) -> Read<Option<Item>> {
-        let kind = kind_of(code);
+        let kind = kind_of(code, self.is_valkey);
         let reason = skipping::reason(code, self.is_valkey);
         if kind.is_none() && reason.is_none() {
             return Err(ReadError::UnknownType(self.input.offset() - 1, code));
@@ -149,6 +151,7 @@ impl<R: BufRead> Reader<R> {
             Some(kind) => match self.collection(code, kind)? {
                 Built::Value(value) => Some(value),
                 Built::TooLong => None,
+                Built::HasConsumerGroups => return Ok(Some(skipped(Some(self.database), key, Reason::Stream))),
                 // Earlier releases of Redis could save these. Redis ignores them too.
                 Built::Empty => return Ok(None),
             },
@@ -166,9 +169,12 @@ impl<R: BufRead> Reader<R> {
     }
 
     fn collection(&mut self, code: u8, kind: u8) -> Read<Built> {
-        let collection = Collection::new(kind, self.value_bytes_max);
+        let collection = Collection::new(kind, collection::BYTES_MAX);
         let input = &mut self.input;
         let mut parts = Parts { collection, bytes_max: self.value_bytes_max };
+        if kind == STREAM {
+            return parts.stream(input, code);
+        }
         match code {
             code::LIST | code::SET => input.repeat(|input| parts.string(input)),
             code::HASH => input.repeat(|input| parts.string(input).and_then(|()| parts.string(input))),
@@ -195,6 +201,35 @@ struct Parts {
 }
 
 impl Parts {
+    fn stream(mut self, input: &mut Input<impl BufRead>, code: u8) -> Read<Built> {
+        let mut newest = StreamId::MIN;
+        let mut is_valid = true;
+        input.repeat(|input| {
+            let node_id = input.string(size_of::<StreamId>())?.unwrap_or_default();
+            let Some(node) = input.string(2 * self.bytes_max)? else {
+                return self.collection.push(None).map_err(|what| input.damaged(what));
+            };
+            let unpacked = streams::unpack(&node_id, &node, |element| {
+                is_valid &= std::mem::replace(&mut newest, StreamId::of(element)) < newest;
+                self.collection.append(element);
+                !self.collection.is_too_long()
+            });
+            is_valid &= unpacked.is_some();
+            Ok(())
+        })?;
+        // The number of entries.
+        input.skip_lengths(1)?;
+        let last = StreamId::new(input.length()?, input.length()?);
+        if skipping::rest_of_stream(input, code)? > 0 {
+            return Ok(Built::HasConsumerGroups);
+        }
+        if !is_valid {
+            return Err(input.damaged("the entries of a stream are not valid"));
+        }
+        self.collection.prepend(&entry::header(last.max(newest)));
+        self.collection.finish().map_err(|what| input.damaged(what))
+    }
+
     fn string(&mut self, input: &mut Input<impl BufRead>) -> Read<()> {
         let string = input.string(self.bytes_max)?;
         self.collection.push(string.as_deref()).map_err(|what| input.damaged(what))
@@ -236,13 +271,15 @@ fn skipped(database: Option<u64>, name: Vec<u8>, reason: Reason) -> Item {
 }
 
 /// The kind that Swimring has for a type of Redis.
-fn kind_of(code: u8) -> Option<u8> {
+fn kind_of(code: u8, is_valkey: bool) -> Option<u8> {
     match code {
         code::STRING => Some(STRING),
         code::LIST | code::LIST_ZIPLIST | code::LIST_QUICKLIST | code::LIST_QUICKLIST_2 => Some(LIST),
         code::SET | code::SET_INTSET | code::SET_LISTPACK => Some(SET),
         code::ZSET | code::ZSET_2 | code::ZSET_ZIPLIST | code::ZSET_LISTPACK => Some(SORTED_SET),
         code::HASH | code::HASH_ZIPLIST | code::HASH_LISTPACK => Some(HASH),
+        code::STREAM | code::STREAM_2 | code::STREAM_3 => Some(STREAM),
+        code::STREAM_4 | code::STREAM_5 if !is_valkey => Some(STREAM),
         _ => None,
     }
 }

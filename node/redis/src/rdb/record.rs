@@ -15,6 +15,7 @@ pub(crate) const HASH: u8 = collection::Kind::Hash as u8;
 pub(crate) const LIST: u8 = collection::Kind::List as u8;
 pub(crate) const SET: u8 = collection::Kind::Set as u8;
 pub(crate) const SORTED_SET: u8 = collection::Kind::SortedSet as u8;
+pub(crate) const STREAM: u8 = collection::Kind::Stream as u8;
 
 /// A key with its value. Its encoding is a part of files, and never changes.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -90,6 +91,7 @@ pub(super) enum Built {
     Value(Vec<u8>),
     Empty,
     TooLong,
+    HasConsumerGroups,
 }
 
 impl Collection {
@@ -122,7 +124,17 @@ impl Collection {
         if score.is_nan() { Err("a score is not a number") } else { Ok(()) }
     }
 
-    fn append(&mut self, string: &[u8]) {
+    pub(super) fn is_too_long(&self) -> bool {
+        self.is_too_long
+    }
+
+    pub(super) fn prepend(&mut self, string: &[u8]) {
+        let rest = std::mem::take(&mut self.encoded);
+        self.append(string);
+        self.encoded.extend(rest);
+    }
+
+    pub(super) fn append(&mut self, string: &[u8]) {
         self.is_too_long |= self.encoded.len() + string.len() > self.bytes_max;
         if !self.is_too_long {
             codec::encode(&Slice(string), &mut self.encoded);
@@ -137,7 +149,8 @@ impl Collection {
         if self.strings == 0 {
             return Ok(Built::Empty);
         }
-        if self.kind != LIST {
+        let has_names = !matches!(self.kind, LIST | STREAM);
+        if has_names {
             if self.strings % 2 == 1 {
                 return Err("a name has no value");
             }
@@ -148,7 +161,7 @@ impl Collection {
             }
         }
         let mut value = vec![self.kind];
-        codec::encode(&if self.kind == LIST { self.strings } else { self.strings / 2 }, &mut value);
+        codec::encode(&if has_names { self.strings / 2 } else { self.strings }, &mut value);
         value.extend_from_slice(&self.encoded);
         Ok(Built::Value(value))
     }

@@ -12,12 +12,10 @@ const TIME: u64 = 8;
 /// Whether [`value`] can skip this type, and why it has to.
 pub(super) fn reason(code: u8, is_valkey: bool) -> Option<Reason> {
     match code {
-        code::STREAM | code::STREAM_2 | code::STREAM_3 => Some(Reason::Stream),
         code::MODULE_2 => Some(Reason::ModuleValue),
         code::HASH_ZIPMAP => Some(Reason::Zipmap),
         _ if is_valkey => (code == code::VALKEY_HASH_2).then_some(Reason::ExpiringFields),
         code::HASH_METADATA | code::HASH_LISTPACK_EX => Some(Reason::ExpiringFields),
-        code::STREAM_4 | code::STREAM_5 => Some(Reason::Stream),
         code::ARRAY => Some(Reason::Array),
         _ => None,
     }
@@ -34,7 +32,6 @@ pub(super) fn value(input: &mut Input<impl BufRead>, code: u8) -> Read<()> {
         }
         code::HASH_LISTPACK_EX => input.skip(TIME).and_then(|()| input.skip_string()),
         code::ARRAY => array(input),
-        code::STREAM | code::STREAM_2 | code::STREAM_3 | code::STREAM_4 | code::STREAM_5 => stream(input, code),
         _ => Err(ReadError::UnknownType(input.offset(), code)),
     }
 }
@@ -82,12 +79,13 @@ fn array(input: &mut Input<impl BufRead>) -> Read<()> {
     })
 }
 
-/// Each later type of streams has a higher code, and adds fields.
-fn stream(input: &mut Input<impl BufRead>, code: u8) -> Read<()> {
-    input.repeat(two_strings)?;
-    // The length and the last id. Then the first id, the last deleted one, and how many entries were ever added.
-    input.skip_lengths(if code >= code::STREAM_2 { 8 } else { 3 })?;
-    input.repeat(|input| consumer_group(input, code))?;
+/// Skips what follows the last id of a stream, and returns its number of consumer groups. Each later type of streams has a
+/// higher code, and adds fields.
+pub(super) fn rest_of_stream(input: &mut Input<impl BufRead>, code: u8) -> Read<u64> {
+    // The first id, the last deleted one, and how many entries were ever added.
+    input.skip_lengths(if code >= code::STREAM_2 { 5 } else { 0 })?;
+    let groups = input.length()?;
+    (0..groups).try_for_each(|_| consumer_group(input, code))?;
     if code >= code::STREAM_4 {
         // Idempotent producers: two settings, the ids of each producer, and two counters.
         input.skip_lengths(2)?;
@@ -97,7 +95,7 @@ fn stream(input: &mut Input<impl BufRead>, code: u8) -> Read<()> {
         })?;
         input.skip_lengths(2)?;
     }
-    Ok(())
+    Ok(groups)
 }
 
 fn consumer_group(input: &mut Input<impl BufRead>, code: u8) -> Read<()> {

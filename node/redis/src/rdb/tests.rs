@@ -12,6 +12,7 @@ use swimring_values::replica::stored::counter::{COUNTER, Counter};
 use super::record::{HASH, LIST, SET, SORTED_SET, STRING};
 use super::*;
 use crate::commands::stored_key;
+use crate::commands::streams::entry::{self, StreamId};
 
 fn file_with(header: &[u8], body: &[u8]) -> Vec<u8> {
     let bytes = [header, body, &[code::END]].concat();
@@ -174,10 +175,8 @@ fn what_swimring_cannot_keep_is_named_and_the_next_key_is_read() {
     let id = &[9; 16][..];
     let time = &[9; 8][..];
     let group = [b"\x01g\x01\x02\x01", id, time, b"\x01\x01\x01c", time, b"\x01", id].concat();
-    let half = string(&vec![0; VALUE_BYTES_MAX / 2 + 1]);
     for (body, reason) in [
         ([b"\x0f\x01k\x01\x01i\x01p\x01\x02\x03\x01", &*group].concat(), Reason::Stream),
-        (b"\x1b\x01k\0\0\0\0\0\0\0\0\0\0\x01\x02\x01\x01p\x01\x01i\x01\x02\x03\x04".into(), Reason::Stream),
         ([b"\x07\x01k\x05\x02\x07\x05\x01s\x04", time, b"\0"].concat(), Reason::ModuleValue),
         ([b"\x18\x01k", time, b"\x01\x01\x01f\x01v"].concat(), Reason::ExpiringFields),
         ([b"\x19\x01k", time, b"\x01p"].concat(), Reason::ExpiringFields),
@@ -187,7 +186,7 @@ fn what_swimring_cannot_keep_is_named_and_the_next_key_is_read() {
         ([vec![0], string(&[b'k'; KEY_BYTES_MAX + 1]), vec![0]].concat(), Reason::KeyLength),
         (b"\xfe\x10\0\x01k\0\xfe\0".into(), Reason::Database),
         ([b"\0\x01k".into(), string(&vec![0; VALUE_BYTES_MAX + 1])].concat(), Reason::ValueLength),
-        ([b"\x01\x01k\x02", &*half, &*half].concat(), Reason::ValueLength),
+        ([b"\x01\x01k\x01".into(), string(&vec![0; VALUE_BYTES_MAX + 1])].concat(), Reason::ValueLength),
         (b"\0\x01k\xc3\x01\x81\xff\xff\xff\xff\xff\xff\xff\xff\0".into(), Reason::ValueLength),
     ] {
         let items = read(&file(&[&*body, b"\0\x04next\0"].concat())).unwrap();
@@ -303,4 +302,22 @@ fn a_stored_key_above_the_limit_does_not_spoil_an_export() {
     writer.write(&record(&[b'k'; 2_000])).unwrap();
     writer.write(&record(b"short")).unwrap();
     assert_eq!(read(&writer.finish().unwrap()).unwrap().len(), 2);
+}
+
+fn stream(last: StreamId, entries: impl Iterator<Item = Vec<u8>>) -> Record {
+    let elements: Vec<Blob> = std::iter::once(entry::header(last)).chain(entries).map(Blob).collect();
+    record(0, b"k", swimring_values::replica::stored::encoding::encode(&(record::STREAM, elements)))
+}
+
+#[test]
+fn a_stream_comes_back_with_its_last_id() {
+    let entries = (1..300).map(|ms| entry::encode(StreamId::new(ms * 900, 300 - ms), &["f", &"v".repeat(ms as usize)]));
+    let written = stream(StreamId::new(1 << 40, 7), entries);
+    assert!(read(&write(std::slice::from_ref(&written))).unwrap() == [Item::Record(written)]);
+}
+
+#[test]
+fn the_producers_of_a_stream_are_left_out() {
+    let body = b"\x1b\x01k\0\0\0\0\0\0\0\0\0\0\x01\x02\x01\x01p\x01\x01i\x01\x02\x03\x04";
+    assert_eq!(read(&file(body)).unwrap(), [Item::Record(stream(StreamId::MIN, std::iter::empty()))]);
 }

@@ -1,4 +1,4 @@
-//! Writes version 9 of the format, which Redis loads since 5.0, without compression and without packed collections.
+//! Writes version 9 of the format, which Redis loads since 5.0, without compression. Only streams are packed.
 
 use std::io::{self, Write};
 
@@ -6,8 +6,12 @@ use crc::{Digest, Table};
 use swimring_membership::codec;
 use swimring_values::replica::stored::counter::{COUNTER, Counter};
 
-use super::record::{HASH, LIST, SET, SORTED_SET, STRING, strings};
-use super::{CHECKSUM, FORMAT_FIELD, FORMAT_VERSION, KeyParts, Record, VALUE_FIELD, code};
+use super::record::{HASH, LIST, SET, SORTED_SET, STREAM, STRING, strings};
+use super::{CHECKSUM, FORMAT_FIELD, FORMAT_VERSION, KeyParts, Record, VALUE_FIELD, code, streams};
+use crate::commands::streams::entry::StreamId;
+
+/// About how many bytes of a stream's entries share a node, as in Redis.
+const NODE_BYTES: usize = 4_096;
 
 /// Writes an RDB file. Without [`finish`](Self::finish) the file has no end, and every reader refuses it.
 pub struct Writer<W> {
@@ -86,12 +90,14 @@ impl<W: Write> Writer<W> {
             LIST => code::LIST,
             SET => code::SET,
             SORTED_SET => code::ZSET_2,
+            STREAM => code::STREAM,
             _ => return None,
         });
         self.string(key);
         match kind {
             STRING => self.string(value),
             COUNTER => self.string(Counter::decode(value)?.value().to_string().as_bytes()),
+            STREAM => self.stream(value)?,
             _ => self.collection(kind, value)?,
         }
         Some(())
@@ -109,6 +115,29 @@ impl<W: Write> Writer<W> {
                 SORTED_SET => self.buffer.extend(f64::from_be_bytes(strings.next()?.try_into().ok()?).to_le_bytes()),
                 _ => {}
             }
+        }
+        Some(())
+    }
+
+    fn stream(&mut self, value: &[u8]) -> Option<()> {
+        let (_, encoded) = codec::decode_long_prefix::<u64>(value).ok()?;
+        let elements: Vec<&[u8]> = strings(encoded).collect();
+        let (header, entries) = elements.split_first()?;
+        let mut bytes = 0;
+        let fills_node = |entry: &&[u8]| {
+            bytes = if bytes < NODE_BYTES { bytes + entry.len() } else { entry.len() };
+            bytes >= NODE_BYTES
+        };
+        let nodes: Vec<&[&[u8]]> = entries.split_inclusive(fills_node).collect();
+        self.length(nodes.len() as u64);
+        for node in nodes {
+            self.string(&StreamId::of(node[0]).0.to_be_bytes());
+            self.string(&streams::pack(node));
+        }
+        let last = StreamId::of(header).max(StreamId::of(elements.last()?));
+        let consumer_groups = 0;
+        for number in [entries.len() as u64, last.ms(), last.sequence(), consumer_groups] {
+            self.length(number);
         }
         Some(())
     }

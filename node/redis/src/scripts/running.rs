@@ -1,44 +1,60 @@
-//! One run of a script: which commands it may call, and what they do. Nothing here changes the store or sends a message.
+//! One run of a program: which commands its scripts may call, and what they do. Nothing here changes the store or sends a message.
+
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use swimring_membership::{Rng, codec};
 use swimring_values::store::Store;
 
+use super::Tier;
+use super::program::{Program, ProgramStep, Script};
 use super::workspace::{Transaction, Workspace};
-use super::{Script, encode_answer};
 use crate::channels::{Channels, Kind, Message};
+use crate::commands::blocking::Blocking;
 use crate::commands::reply::Reply;
 use crate::commands::run::{full, too_many_repetitions};
 use crate::commands::split::{self, Command, split};
-use crate::commands::table::{self, Keys, Spec, count_keys};
-use crate::commands::{database_of, header, tag};
+use crate::commands::table::{self, Family, Keys, Spec, count_keys};
+use crate::commands::{SAME_TAG_ADVICE, database_of, header, tag};
 use crate::counts;
 use crate::lua::{self, Allowance, Exceeded, Interpreter, Invocation, Limits};
-use crate::service::unix_ms_of;
+use crate::service::{common_commands, unix_ms_of};
 
-/// The reply and the effects of one run of a script.
+/// What the earlier runs of a program have found out.
+#[derive(Clone)]
+pub(super) struct Attempt {
+    pub(super) tier: Tier,
+    /// Where `math.random` begins.
+    pub(super) seed: u64,
+    /// The steps that do not run, by position, with their errors. So a script that the node refuses changes nothing.
+    pub(super) refused: BTreeMap<usize, Reply>,
+}
+
 pub(super) struct RunResult {
-    /// The encoded answer.
-    pub(super) answer: Bytes,
+    /// Without an answer, it has only the keys that were read.
     pub(super) transaction: Transaction,
-    pub(super) messages: Vec<Message>,
-    /// Whether the script has ended at a limit.
-    pub(super) is_cut_off: bool,
+    pub(super) ending: Ending,
 }
 
-impl RunResult {
-    /// A script that has an answer and no effects.
-    pub(super) fn without_effects(answer: &Reply, reads: Transaction) -> Self {
-        Self { answer: encode_answer(answer), transaction: reads, messages: Vec::new(), is_cut_off: false }
-    }
+pub(super) enum Ending {
+    /// The encoded replies to all steps, and what the scripts publish.
+    Answer(Bytes, Vec<Message>),
+    /// `is_cut_off`: the step has ended at a limit.
+    Refused { step: usize, error: Reply, is_cut_off: bool },
 }
 
-/// A script while it runs.
+/// A program while it runs.
 pub(super) struct Running<'a> {
-    script: &'a Script,
+    program: &'a Program,
+    attempt: &'a Attempt,
     store: &'a Store,
     channels: &'a Channels,
     limits: Limits,
     workspace: Workspace<'a>,
+    /// The position of the running step.
+    step: usize,
+    answer: Vec<u8>,
+    refusal: Option<Ending>,
     /// Changes with `SELECT`.
     database: u8,
     /// The time of day by which absolute times are judged: that of the client's node, or this node's once the script has called
@@ -52,49 +68,103 @@ pub(super) struct Running<'a> {
 }
 
 impl<'a> Running<'a> {
-    pub(super) fn new(script: &'a Script, store: &'a Store, channels: &'a Channels, limits: Limits) -> Self {
+    pub(super) fn new(program: &'a Program, attempt: &'a Attempt, store: &'a Store, channels: &'a Channels) -> Self {
+        let limits = attempt.tier.limits();
+        let memory_bytes =
+            limits.memory_bytes.saturating_mul(program.steps.len()).min(Tier::Longest.limits().memory_bytes);
+        let of_all_steps = Limits { memory_bytes, ..limits };
+        let mut answer = Vec::new();
+        codec::encode(&Some(program.steps.len()), &mut answer);
         Self {
-            script,
+            program,
+            attempt,
             store,
             channels,
             limits,
-            workspace: Workspace::new(store, store.now().unwrap_or_default(), script.key_hash, limits),
-            database: script.database,
-            unix_ms: script.unix_ms,
+            workspace: Workspace::new(store, store.now().unwrap_or_default(), program.request.hash, of_all_steps),
+            step: 0,
+            answer,
+            refusal: None,
+            database: program.database,
+            unix_ms: program.unix_ms,
             was_refused: false,
             is_read_only: false,
             messages: Vec::new(),
-            message_allowance: Allowance::of(limits),
+            message_allowance: Allowance::of(of_all_steps),
         }
     }
 
-    pub(super) fn run(mut self, interpreter: Interpreter) -> RunResult {
-        let Script { text, keys, arguments, .. } = self.script;
+    /// Runs up to so many steps. Returns whether others are left.
+    pub(super) fn advance(&mut self, steps: usize) -> bool {
+        for step in self.program.steps[self.step..].iter().take(steps) {
+            if let Err(refusal) = self.answer_step(step) {
+                self.refusal = Some(refusal);
+                return false;
+            }
+            self.step += 1;
+        }
+        self.step < self.program.steps.len()
+    }
+
+    pub(super) fn finish(self) -> RunResult {
+        match self.refusal {
+            Some(ending) => RunResult { transaction: self.workspace.into_reads(), ending },
+            None => RunResult {
+                transaction: self.workspace.into_changes(),
+                ending: Ending::Answer(self.answer.into(), self.messages),
+            },
+        }
+    }
+
+    fn answer_step(&mut self, step: &ProgramStep) -> Result<(), Ending> {
+        let position = self.step;
+        if let Some(error) = self.attempt.refused.get(&position) {
+            codec::encode(&Some(error), &mut self.answer);
+            return Ok(());
+        }
+        let refused = |error, is_cut_off| Ending::Refused { step: position, error, is_cut_off };
+        let reply = self.run_step(step).map_err(|exceeded| refused(Reply::error(exceeded), true))?;
+        // Otherwise the refusal would leave half of the script's work behind.
+        if self.was_refused && matches!(reply, Reply::Error(_)) {
+            return Err(refused(reply, false));
+        }
+        codec::encode(&Some(reply), &mut self.answer);
+        if self.store.calls().is_some_and(|calls| self.answer.len() > calls.body_bytes_max) {
+            return Err(refused(Reply::error("the answer is too long"), false));
+        }
+        Ok(())
+    }
+
+    fn run_step(&mut self, step: &ProgramStep) -> Result<Reply, Exceeded> {
+        // Nothing else stops a thread in the background.
+        if self.store.now() > Some(self.program.request.deadline) {
+            return Err(Exceeded::Time);
+        }
+        self.database = self.program.database;
+        self.unix_ms = self.program.unix_ms;
+        self.was_refused = false;
+        self.is_read_only = false;
+        match step {
+            ProgramStep::Script(script) => self.run_script(script),
+            ProgramStep::Command(command) => self.call(command.clone()),
+        }
+    }
+
+    fn run_script(&mut self, Script { text, is_read_only, keys, arguments }: &Script) -> Result<Reply, Exceeded> {
         let header = match header::parse(text) {
             Ok(header) => header,
-            Err(error) => return RunResult::without_effects(&error, Transaction::default()),
+            Err(error) => return Ok(error),
         };
-        self.is_read_only = header.is_read_only;
-        let invocation = Invocation { source: header.script, keys, arguments, seed: self.script.seed };
-        match lua::run(interpreter, invocation, self.limits, |command| self.call(command)) {
-            Err(exceeded) => RunResult {
-                is_cut_off: true,
-                ..RunResult::without_effects(&Reply::error(exceeded), self.workspace.into_reads())
-            },
-            // Otherwise the refusal would leave half of the script's work behind.
-            Ok(error @ Reply::Error(_)) if self.was_refused => {
-                RunResult::without_effects(&error, self.workspace.into_reads())
-            }
-            Ok(answer) => self.finish(&answer),
+        if *is_read_only && text.starts_with(b"#!") && !header.is_read_only {
+            return Ok(Reply::error("Can not execute a script with write flag using *_ro command."));
         }
-    }
-
-    fn finish(self, answer: &Reply) -> RunResult {
-        let answer = encode_answer(answer);
-        if self.store.calls().is_some_and(|calls| answer.len() > calls.body_bytes_max) {
-            return RunResult::without_effects(&Reply::error("the answer is too long"), self.workspace.into_reads());
-        }
-        RunResult { answer, transaction: self.workspace.into_changes(), messages: self.messages, is_cut_off: false }
+        self.is_read_only = *is_read_only || header.is_read_only;
+        // Only the last tier can fail at a limit, so it gets an interpreter that no earlier script has used.
+        let interpreter = if self.attempt.tier == Tier::Longest { Interpreter::Fresh } else { Interpreter::Shared };
+        let seed = Rng::new(self.attempt.seed).fork(self.step as u64).next_u64();
+        lua::run(interpreter, Invocation { source: header.script, keys, arguments, seed }, self.limits, |command| {
+            self.call(command)
+        })
     }
 
     fn refuse(&mut self, error: Reply) -> Reply {
@@ -112,17 +182,39 @@ impl<'a> Running<'a> {
         if !spec.takes(command.len()) {
             return Ok(Reply::error("Wrong number of args calling Redis command from script"));
         }
-        if definition.needs_collections && !self.store.has_collections() {
-            return Ok(self.refuse(definition.not_yet()));
+        if let Err(error) = definition.check_release(common_commands(self.store)) {
+            return Ok(self.refuse(error));
         }
         match spec.keys {
             Keys::None => self.call_without_keys(spec.name, &command[1..]),
+            Keys::Script if definition.family == Family::Blocking => {
+                self.call_without_waiting(spec.name, &command[1..])
+            }
             Keys::Nodes | Keys::Script => Ok(self.refuse(not_allowed())),
             _ if self.is_read_only && !spec.is_read => {
                 Ok(Reply::error("Write commands are not allowed from read-only scripts."))
             }
             _ => self.call_on_keys(spec, command),
         }
+    }
+
+    fn call_without_waiting(&mut self, name: &str, arguments: &[Bytes]) -> Result<Reply, Exceeded> {
+        let mut command = match Blocking::parse(name, arguments) {
+            Ok(command) => command,
+            Err(error) => return Ok(error),
+        };
+        let mut allowance = Allowance::of(self.limits);
+        let mut findings = Vec::new();
+        for at in 0..command.keys.len() {
+            let reply = self.call(command.attempt(at))?;
+            allowance.take(reply.memory())?;
+            match command.finding(at, reply) {
+                Ok(Some(taken)) if !command.is_read() => return Ok(taken),
+                Ok(found) => findings.extend(found),
+                Err(error) => return Ok(error),
+            }
+        }
+        Ok(command.answer(findings).unwrap_or(command.nothing_at_once()))
     }
 
     fn call_on_keys(&mut self, spec: &'static Spec, command: Command) -> Result<Reply, Exceeded> {
@@ -146,8 +238,10 @@ impl<'a> Running<'a> {
     /// A script may use every key that lives with its declared ones.
     fn check_key(&self, key: &[u8]) -> Result<(), Reply> {
         crate::commands::check_key(key)?;
-        if tag(key) != self.script.tag {
-            return Err(Reply::error("Script attempted to access a non local key in a cluster node"));
+        if tag(key) != self.program.request.key {
+            return Err(Reply::error(format_args!(
+                "Script attempted to access a non local key in a cluster node: {SAME_TAG_ADVICE}"
+            )));
         }
         Ok(())
     }

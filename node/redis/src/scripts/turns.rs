@@ -1,34 +1,36 @@
-//! Gives a script its turn after a conflict: other commands on its key hash wait until it has run.
+//! Lets the scripts of one key hash take turns. Those of a busy queue would otherwise conflict, and run twice.
 
-use swimring_runtime::service::Request;
-use swimring_values::store::{Reservation, Step, Store};
-use tokio::sync::{Mutex, MutexGuard};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
 
-/// All key hashes share these queues. Conflicts are rare, so few scripts wait for one with other keys.
-const QUEUES: usize = 64;
+use swimring_ring::KeyHash;
+use swimring_runtime::lock::Lock;
+use tokio::sync::{Mutex, OwnedMutexGuard};
 
-/// The scripts that wait for their turn, in the order of their conflicts.
-pub(super) struct Turns([Mutex<()>; QUEUES]);
+/// The first time that unused queues are removed.
+const QUEUES_KEPT_MIN: usize = 64;
 
-/// Ends when it is dropped.
-pub(super) struct Turn<'a> {
-    _reservation: Reservation<'a>,
-    _queue: MutexGuard<'a, ()>,
+#[derive(Default)]
+pub(super) struct Turns(Lock<Queues>);
+
+#[derive(Default)]
+struct Queues {
+    all: BTreeMap<KeyHash, Weak<Mutex<()>>>,
+    /// How many were in use when the others were last removed.
+    kept: usize,
 }
 
 impl Turns {
-    pub(super) fn new() -> Self {
-        Self(std::array::from_fn(|_| Mutex::new(())))
-    }
-
-    /// Waits for the turn of a request.
-    pub(super) async fn take<'a>(&'a self, store: &'a Store, request: &Request) -> Step<Turn<'a>> {
-        let queue = self.0[request.hash.0 as usize % QUEUES].lock().await;
-        // The commands that have waited for the previous turn run first.
-        tokio::task::yield_now().await;
-        match store.reserve(request).await {
-            Step::Done(reservation) => Step::Done(Turn { _reservation: reservation, _queue: queue }),
-            Step::Elsewhere => Step::Elsewhere,
+    /// The turn ends when the guard is dropped.
+    pub(super) fn take(&self, key_hash: KeyHash) -> impl Future<Output = OwnedMutexGuard<()>> + use<> {
+        let mut queues = self.0.lock();
+        if queues.all.len() > QUEUES_KEPT_MIN + 2 * queues.kept {
+            queues.all.retain(|_, queue| queue.strong_count() > 0);
+            queues.kept = queues.all.len();
         }
+        let held = queues.all.entry(key_hash).or_default();
+        let queue = held.upgrade().unwrap_or_default();
+        *held = Arc::downgrade(&queue);
+        queue.lock_owned()
     }
 }

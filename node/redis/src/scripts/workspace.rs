@@ -225,8 +225,8 @@ impl UsedKey {
 }
 
 impl Transaction {
-    pub(super) fn names(&self) -> Vec<&[u8]> {
-        self.0.iter().map(|key| &*key.name).collect()
+    pub(super) fn names(&self) -> impl Iterator<Item = &[u8]> {
+        self.0.iter().map(|key| &*key.name)
     }
 
     /// Whether all keys are still as the script found them.

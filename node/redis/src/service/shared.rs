@@ -5,6 +5,7 @@ use swimring_forwarder::wire::LANE_BODY_BYTES_MAX;
 use swimring_membership::codec::{self, Slice};
 use swimring_values::encode;
 
+use super::{Ticket, Tickets};
 use crate::commands::inline_key;
 use crate::commands::reply::Reply;
 use crate::commands::run::Database;
@@ -19,15 +20,23 @@ pub(crate) struct SharedBatch {
     commands: Vec<u8>,
     count: usize,
     further_clients: Vec<usize>,
+    tickets: Tickets,
 }
 
 impl SharedBatch {
     pub(crate) fn new(database: u8) -> Self {
-        Self { database, commands: Vec::with_capacity(2 << 10), count: 0, further_clients: Vec::with_capacity(16) }
+        Self {
+            database,
+            commands: Vec::with_capacity(2 << 10),
+            count: 0,
+            further_clients: Vec::with_capacity(16),
+            tickets: Vec::new(),
+        }
     }
 
     /// Adds the commands of one client.
-    pub(crate) fn push<'a>(&mut self, commands: impl Iterator<Item = &'a Command>) {
+    pub(crate) fn push<'a>(&mut self, commands: impl Iterator<Item = &'a Command>, tickets: &[(usize, Ticket)]) {
+        self.tickets.extend(tickets.iter().map(|(at, ticket)| (self.count + at, *ticket)));
         if self.count > 0 {
             self.further_clients.push(self.count);
         }
@@ -56,6 +65,9 @@ impl SharedBatch {
         codec::encode(&(self.database, watched, self.count), &mut body);
         body.extend_from_slice(&self.commands);
         codec::encode(&(Some(unix_ms), &self.further_clients), &mut body);
+        if !self.tickets.is_empty() {
+            codec::encode(&self.tickets, &mut body);
+        }
         body.into()
     }
 }
@@ -87,23 +99,28 @@ pub(super) fn encode_within(mut replies: Vec<Option<Reply>>, bytes_max: usize) -
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Batch, BatchReplies, ReceivedBatch};
+    use super::super::{Batch, BatchReplies, ReceivedBatch, Senders};
     use super::*;
+    use swimring_values::replica::stored::receipts::WriteId;
 
     /// Nodes of all later releases have to read these.
     #[test]
-    fn a_shared_batch_is_a_batch_with_one_more_field() {
+    fn a_shared_batch_is_a_batch_with_more_fields() {
         let mut shared = SharedBatch::new(1);
         let get = Command::from(["GET", "k"].map(Bytes::from));
-        shared.push([&get, &get].into_iter());
-        shared.push([&get].into_iter());
+        shared.push([&get, &get].into_iter(), &[]);
+        let ticket = Ticket { id: WriteId { process: 7, slot: 8, number: 9 }, is_repeated: true };
+        shared.push([&get].into_iter(), &[(0, ticket)]);
         let commands = vec![smallvec::smallvec![Slice(b"GET"), Slice(b"k")]; 3];
         let plain = encode(&(Batch { database: 1, watched: Vec::new(), commands }, Some(1_000_i64)));
         let shared = shared.encode(1_000);
-        assert_eq!(shared, [&*plain, &[1, 2]].concat());
+        assert_eq!(shared, [&*plain, &[1, 2], &[1, 2, 7, 8, 9, 1]].concat());
         let plain = ReceivedBatch::decode(&plain).unwrap();
-        assert_eq!(plain.further_clients, [0; 0]);
-        assert_eq!(ReceivedBatch::decode(&shared).unwrap(), ReceivedBatch { further_clients: vec![2], ..plain });
+        assert_eq!(plain.senders, Senders::default());
+        assert_eq!(
+            ReceivedBatch::decode(&shared).unwrap(),
+            ReceivedBatch { senders: Senders { further_clients: vec![2], tickets: vec![(2, ticket)] }, ..plain }
+        );
     }
 
     #[test]

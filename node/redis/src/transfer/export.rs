@@ -22,6 +22,7 @@ use swimring_values::replica::stored::entries::{Entries, Entry};
 use swimring_values::replica::{Access, GROUPS_LOG2};
 use swimring_values::store::{SavedValues, Store};
 
+use super::parcels::{self, Parcels};
 use super::{ANSWER_TIMEOUT, Failed, PATIENCE, answer_of};
 use crate::rdb::Record;
 use crate::service::unix_ms;
@@ -92,12 +93,15 @@ pub(super) enum Until {
     AfterFirst,
 }
 
-pub(crate) fn service(store: Store) -> service::Entry {
+pub(crate) fn service(store: Store, parcels: Parcels) -> service::Entry {
     let answer = move |request: Request| {
         let store = store.clone();
+        let parcels = parcels.clone();
         async move {
             let question = codec::decode_long(&request.body).map_err(|_| "this is not a question about values")?;
-            Ok::<_, ServiceError>(encode(&part(&store, &question).await))
+            let answer = encode(&part(&store, &question).await);
+            let calls = store.calls().ok_or("the node has ended")?;
+            Ok::<_, ServiceError>(parcels.wrap(&calls, answer))
         }
     };
     service::Entry::new(handler(answer)).everywhere()
@@ -269,10 +273,11 @@ async fn ask_owners(node: &Host, from: &Position) -> Result<Page, Failed> {
     let owners: Vec<_> = owners.map(|member| member.id).collect();
     let question = encode(&Question::new(node, view.ring().digest(), from, owners.len())?);
     let options = CallOptions::new(SERVICE, "export", question, ANSWER_TIMEOUT).idempotent(true);
-    let calls = owners.iter().map(|owner| node.calls().call(options.clone().at(*owner, Scope::Members)));
-    let parts = owners.iter().zip(join_all(calls).await).map(|(owner, response)| {
-        answer_of::<Option<Part>>(node, *owner, response.outcome)?.ok_or_else(Failed::ring_changes)
-    });
+    let calls = owners.iter().map(|owner| parcels::ask(node.calls(), options.clone().at(*owner, Scope::Members)));
+    let parts = owners
+        .iter()
+        .zip(join_all(calls).await)
+        .map(|(owner, outcome)| answer_of::<Option<Part>>(node, *owner, outcome)?.ok_or_else(Failed::ring_changes));
     Ok(join(from, parts.collect::<Result<_, _>>()?))
 }
 

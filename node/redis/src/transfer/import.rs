@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
+use swimring_forwarder::Outcome;
 use swimring_membership::{Formats, Instant, NodeId, State, codec};
 use swimring_proto::view::View;
 use swimring_ring::KeyHash;
 use swimring_runtime::calls::CallOptions;
-use swimring_runtime::host::Host;
 use swimring_runtime::service::{Entry, HandlerError, Request};
 use swimring_values::encode;
-use swimring_values::replica::stored::collection::count_elements;
+use swimring_values::replica::stored::collection::{Kind, count_elements};
 use swimring_values::replica::stored::counter::KEYS_WITH_KINDS;
 use swimring_values::replica::stored::entity::{Entity, Notes, is_removed};
 use swimring_values::replica::stored::entries::COPIES_MAX;
@@ -20,9 +20,10 @@ use swimring_values::replica::{Access, Basis, WriteOptions};
 use swimring_values::store::{Copied, Replica, Store, content};
 
 use super::export::{is_entity, other_encoding};
-use super::{ANSWER_TIMEOUT, Failed, PATIENCE, answer_of};
+use super::{ANSWER_TIMEOUT, Failed, PARCEL_TIMEOUT, PATIENCE, answer_of, parcels};
 use crate::commands::expiry::TTL_MS_MAX;
-use crate::rdb::record::{SET, SORTED_SET};
+use crate::node::Redis;
+use crate::rdb::record::{SET, SORTED_SET, STREAM};
 use crate::rdb::{KeyParts, Reason, Record};
 use crate::service::unix_ms;
 
@@ -61,7 +62,11 @@ pub(crate) fn service(store: Store) -> Entry {
     let answer = move |request: Request| {
         let store = store.clone();
         async move {
-            let batch = codec::decode_long(&request.body).map_err(|_| "these are not records")?;
+            let calls = store.calls().ok_or("the node has ended")?;
+            let Outcome::Ok(body) = parcels::unwrap(&calls, request.body).await else {
+                return Err("a large collection could not be fetched from the importing node; try again".into());
+            };
+            let batch = codec::decode_huge(&body).map_err(|_| "these are not records")?;
             let (verdicts, copies) =
                 store_all(&store, &batch).await.ok_or("a key is not valid, or the node has ended")?;
             for copied in copies {
@@ -174,17 +179,27 @@ fn as_new_write(replica: &Replica, now: Instant, key_hash: KeyHash, record: &Rec
 fn is_understood(view: &View, record: &Record) -> bool {
     let format = match (&*record.key.0, &*record.value.0) {
         ([KEYS_WITH_KINDS, ..], [SET | SORTED_SET, ..]) => Formats::COLLECTIONS,
+        ([KEYS_WITH_KINDS, ..], [STREAM, ..]) => Formats::QUEUES,
         (key, _) if is_entity(key) => Formats::ENTITIES,
         _ => return true,
     };
     view.members().all(|member| member.state == State::Left || member.record.formats().contains(format))
 }
 
+fn is_too_long(redis: &Redis, record: &Record) -> bool {
+    if record.bytes() + HEADER_BYTES <= redis.calls().body_bytes_max {
+        return false;
+    }
+    let is_collection = record.key.0.first() == Some(&KEYS_WITH_KINDS) && Kind::of(&record.value.0).is_some();
+    let fits = |store: &Store| store.with(|replica| !replica.is_too_long_collection(record.bytes())) == Some(true);
+    !(is_collection && redis.store().is_some_and(fits))
+}
+
 /// Stores records, and returns a verdict for each. Sends them again while the members change.
-pub async fn batch(node: &Host, records: &[Record], replace: bool) -> Result<Vec<Verdict>, String> {
+pub async fn batch(redis: &Redis, records: &[Record], replace: bool) -> Result<Vec<Verdict>, String> {
     let give_up = tokio::time::Instant::now() + PATIENCE;
     let mut verdicts = vec![None; records.len()];
-    while let Err(failed) = send_missing(node, records, replace, &mut verdicts).await {
+    while let Err(failed) = send_missing(redis, records, replace, &mut verdicts).await {
         failed.pause(give_up).await?;
     }
     Ok(verdicts.into_iter().flatten().collect())
@@ -192,11 +207,12 @@ pub async fn batch(node: &Host, records: &[Record], replace: bool) -> Result<Vec
 
 /// Sends the records that have no verdict yet. Succeeds if all have one afterwards.
 async fn send_missing(
-    node: &Host,
+    redis: &Redis,
     records: &[Record],
     replace: bool,
     verdicts: &mut [Option<Verdict>],
 ) -> Result<(), Failed> {
+    let node = redis.host();
     let view = node.view();
     let unix_ms = unix_ms(&node.calls().clock);
     // For each owner: one of its keys, and the numbers of its records.
@@ -207,7 +223,7 @@ async fn send_missing(
         let owner = view.ring().owner(node.hash(key.routing_key())).map_err(|_| Failed::no_owner())?;
         if record.expires_ms.is_some_and(|at| at <= unix_ms) {
             *verdict = Some(Verdict::Expired);
-        } else if record.bytes() + HEADER_BYTES > node.calls().body_bytes_max {
+        } else if is_too_long(redis, record) {
             *verdict = Some(Verdict::Skipped(Reason::ValueLength));
         } else if !is_understood(&view, record) {
             *verdict = Some(Verdict::Skipped(Reason::EarlierRelease));
@@ -217,7 +233,9 @@ async fn send_missing(
     }
     let calls = by_owner.values().map(|(key, numbers)| {
         let body = encode(&Batch { replace, unix_ms, records: numbers.iter().map(|at| &records[*at]).collect() });
-        node.calls().call(CallOptions::new(SERVICE, key.to_vec(), body, ANSWER_TIMEOUT).idempotent(true))
+        let timeout = if body.len() > node.calls().body_bytes_max { PARCEL_TIMEOUT } else { ANSWER_TIMEOUT };
+        let body = redis.common.parcels.wrap(node.calls(), body);
+        node.calls().call(CallOptions::new(SERVICE, key.to_vec(), body, timeout).idempotent(true))
     });
     let mut failed = Failed::ring_changes();
     for ((owner, (_, numbers)), response) in by_owner.iter().zip(join_all(calls).await) {

@@ -119,3 +119,9 @@ pub fn has_gap(node: &Swimring, key: Option<&Key>) -> bool {
 pub fn resume(node: &Swimring) -> bool {
     node.values.store().is_some_and(|store| store.resume())
 }
+
+/// A Redis client of a node.
+#[cfg(feature = "runtime")]
+pub fn redis_client(node: &Swimring) -> swimring_redis::clients::DirectClient {
+    swimring_redis::clients::DirectClient::new(node.redis.clone())
+}

@@ -108,6 +108,15 @@ keywords! {
         Transfer = "transfers",
         /// A method that also asks for an effect and sends a message.
         Order = "orders",
+        /// Two Redis lists with one tag. Clients push jobs to one, and blocked workers move them to the other.
+        Queue = "queues",
+    }
+}
+
+impl Kind {
+    /// What `all` stands for in a plan. Queues need the majority rule.
+    pub fn of_every_mode() -> Vec<Self> {
+        Self::ALL.iter().copied().filter(|kind| *kind != Self::Queue).collect()
     }
 }
 

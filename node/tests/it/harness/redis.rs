@@ -1,5 +1,6 @@
 //! The Redis client of the tests, and Redis servers to compare nodes with.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::process::{Command, Stdio};
@@ -41,6 +42,8 @@ pub(crate) enum Answer {
     Line(String),
     Text(String),
     Array(Vec<Self>),
+    Set(BTreeSet<Self>),
+    Map(BTreeMap<Self, Self>),
 }
 
 impl Answer {
@@ -57,6 +60,8 @@ impl Answer {
         match self {
             Self::Line(_) => Vec::new(),
             Self::Text(text) => vec![text.clone()],
+            Self::Set(parts) => parts.iter().flat_map(Self::texts).collect(),
+            Self::Map(pairs) => pairs.iter().flat_map(<[_; 2]>::from).flat_map(Self::texts).collect(),
             Self::Array(parts) => parts.iter().flat_map(Self::texts).collect(),
         }
     }
@@ -147,11 +152,13 @@ impl<S: Read + Write> RedisClient<S> {
         rest
     }
 
-    fn answer(&mut self) -> Answer {
+    pub(crate) fn answer(&mut self) -> Answer {
         let line = self.lines(1);
         let count = line[1..].parse::<i64>().unwrap_or(-1);
         match &line[..1] {
             "*" if count >= 0 => Answer::Array((0..count).map(|_| self.answer()).collect()),
+            "~" => Answer::Set((0..count).map(|_| self.answer()).collect()),
+            "%" => Answer::Map((0..count).map(|_| (self.answer(), self.answer())).collect()),
             "$" if count >= 0 => {
                 let mut text = vec![0; count as usize + 2];
                 self.0.read_exact(&mut text).expect("the text is whole");

@@ -6,13 +6,16 @@ impl Answer {
     /// Without what may differ in the answer to the command `name`. `has_long_scores`: the peer writes 17 digits.
     pub(super) fn comparable(self, name: &str, has_long_scores: bool) -> Self {
         match self {
+            Self::Line(line) if has_long_scores && line.starts_with(',') => {
+                Self::Line(line[1..].parse::<f64>().map_or(line, |score| format!(",{score}")))
+            }
             // The end of a script's error names the line in the script.
             Self::Line(line) => Self::Line(line.split(" script:").next().unwrap_or_default().into()),
             // Redis 7.2 still writes 17 digits when it scans a large sorted set.
-            Self::Text(text) if name == "ZSCAN" || has_long_scores && name.starts_with('Z') => {
+            Self::Text(text) if name == "ZSCAN" || has_long_scores && name.trim_start_matches('B').starts_with('Z') => {
                 Self::Text(text.parse::<f64>().map_or(text, |score| score.to_string()))
             }
-            Self::Text(_) => self,
+            Self::Text(_) | Self::Set(_) | Self::Map(_) => self,
             Self::Array(parts) => {
                 let mut parts: Vec<_> = parts.into_iter().map(|part| part.comparable(name, has_long_scores)).collect();
                 if let "HGETALL" | "HSCAN" | "ZSCAN" = name {

@@ -21,12 +21,14 @@ use swimring_runtime::lock::Lock;
 use tokio::sync::{Semaphore, broadcast};
 
 use super::sending::{RawMap, not_executed};
-use super::watching::Streams;
+use super::watching::WatchedValue;
 use super::wire::{Action, Reply};
 use super::{Encoding, KeyFor, Map, MapError, Method, answer, found, reply};
+use crate::watches::{Streams, WATCHES_MAX};
+use swimring_membership::codec::Blob;
 
 /// Most different waits of one node.
-pub(super) const WAITS_MAX: usize = 1 << 18;
+const WAITS_MAX: usize = WATCHES_MAX / 2;
 /// Most questions in flight to one owner. When keys move, all their waits ask at once, and must leave room for calls.
 const QUESTIONS_MAX: usize = 128;
 
@@ -41,7 +43,7 @@ pub(crate) struct Waits {
     questions_so_far: AtomicU64,
     /// Chosen by the owner, so that a dead one delays few waits for others.
     questions: [Semaphore; 64],
-    streams: Streams,
+    streams: Streams<WatchedValue>,
 }
 
 impl Default for Waits {
@@ -122,7 +124,12 @@ impl RawMap {
                     () = tokio::time::sleep(expires_ms.map_or(Duration::MAX, Duration::from_millis)) => {}
                 }
             });
-            values.waits().streams.changed(values, owner, &self.name, key, version, given_up).await;
+            let value = WatchedValue { map: self.name.to_string(), key: Blob(key.to_vec()), version };
+            tokio::select! {
+                biased;
+                () = values.waits().streams.watch(values.host(), owner, value) => {}
+                () = given_up => {}
+            }
         }
     }
 

@@ -91,6 +91,7 @@ impl From<StoreView> for ClusterView {
             has_collections: false,
             knows_lineage: false,
             has_transfers: false,
+            has_queues: false,
         };
         let others = others.into_iter().map(|(process, joins)| (process.node, member(process, joins))).collect();
         Self {

@@ -63,6 +63,12 @@ impl<W> Replica<W> {
     pub fn forget_watcher(&mut self, id: WatcherId) {
         self.stored.forget_watcher(id);
     }
+
+    /// Sets the one watcher that waits until this very key changes, or this node no longer serves it.
+    #[doc(hidden)]
+    pub fn set_key_watcher(&mut self, key_hash: KeyHash, key: &[u8], watcher: Option<W>) {
+        self.stored.set_key_watcher(key_hash, key, watcher);
+    }
 }
 
 impl<W> Replica<W> {

@@ -40,6 +40,8 @@ pub(crate) mod log;
 pub(crate) mod outbox;
 pub(crate) mod past;
 pub(crate) mod positions;
+#[doc(hidden)]
+pub mod receipts;
 pub(crate) mod requests;
 pub(super) mod reservations;
 pub(super) mod tombstones;
@@ -245,7 +247,7 @@ impl<W> Stored<W> {
     pub(super) fn on_write(&mut self, now: Instant, key_hash: KeyHash, change: VersionRef, due: Option<u64>) {
         self.schedule(now, change.group, change.key, due);
         self.plan_after_write(now, change.group, change.key, due.is_some());
-        self.release_watchers(key_hash);
+        self.release_watchers_of_key(key_hash, change.key);
     }
 
     pub(super) fn assert_invariants(&self, group: usize) {

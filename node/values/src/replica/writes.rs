@@ -7,10 +7,12 @@ use swimring_ring::KeyHash;
 
 use super::mode::Mode;
 use super::stored::agenda::outbox_of;
-use super::stored::collection::{self, Collection, ELEMENT_BYTES};
+use super::stored::collection::{self, Collection, ELEMENT_BYTES, Kind};
+use super::stored::counter::KEYS_WITH_KINDS;
 use super::stored::entries::{
     self, Change, EVICTED_FOR, Edited, Entry, Eviction, Full, KeyValue, PeerId, Room, Victim,
 };
+use super::stored::receipts::{self, WriteId};
 use super::stored::{Access, Basis, FRAME_BYTES, VersionRef, entity};
 use super::{Replica, WriteOptions};
 
@@ -48,6 +50,24 @@ impl<W> Replica<W> {
         bytes + FRAME_BYTES > self.stored.config.message_bytes_max
     }
 
+    /// Like [`is_too_long`](Self::is_too_long), for a collection. Epochs move and copy it in pieces.
+    #[doc(hidden)]
+    pub fn is_too_long_collection(&self, bytes: usize) -> bool {
+        let moves_in_pieces = || self.follows_epochs() && self.has_queues();
+        self.is_too_long(bytes) && (bytes > collection::BYTES_MAX || !moves_in_pieces())
+    }
+
+    /// Whether no member lacks `Formats::QUEUES`.
+    #[doc(hidden)]
+    pub fn has_queues(&self) -> bool {
+        self.stored.view.as_ref().is_none_or(|view| view.has_queues())
+    }
+
+    fn is_too_long_value(&self, content: &KeyValue) -> bool {
+        let is_collection = || content.key().first() == Some(&KEYS_WITH_KINDS) && Kind::of(content.value()).is_some();
+        self.is_too_long(content.bytes()) && (!is_collection() || self.is_too_long_collection(content.bytes()))
+    }
+
     /// Whether a collection with so many elements could not be opened even in an empty store.
     #[doc(hidden)]
     pub fn are_too_many(&self, elements: usize) -> bool {
@@ -77,7 +97,7 @@ impl<W> Replica<W> {
         options: WriteOptions,
         basis: Basis,
     ) -> Result<u64, Full> {
-        if self.is_too_long(content.bytes()) || !self.may_write(key_hash) {
+        if self.is_too_long_value(&content) || !self.may_write(key_hash) {
             return Err(Full);
         }
         if !(self.stored.entries.fits(Room::for_new(&content), 1) && self.may_grow(key_hash))
@@ -209,7 +229,7 @@ impl<W> Replica<W> {
         let writes = held.writes().saturating_add(1);
         let (elements, bytes) = collection::growth(edits);
         if elements > 0 {
-            if self.is_too_long(key.len() + held.whole_bytes() + bytes) {
+            if self.is_too_long_collection(key.len() + held.whole_bytes() + bytes) {
                 return Err(Full);
             }
             let cached_bytes = held.cached_bytes().unwrap_or(0);
@@ -221,6 +241,7 @@ impl<W> Replica<W> {
         let change =
             VersionRef { group: self.stored.group(key_hash), key: self.stored.entries.key_number(key), version };
         self.copy(now, key_hash, change, Some(edits), options);
+        self.stored.release_watchers_of_key(key_hash, change.key);
         if self.get(now, key_hash, key).and_then(Entry::collection).is_some_and(|collection| collection.len() == 0) {
             self.remove(now, key_hash, key, options, Basis::EarlierValue);
         }
@@ -260,6 +281,30 @@ impl<W> Replica<W> {
             self.put_tombstone(now, key_hash, KeyValue::new(key, b""), options, basis);
         }
         held_copies.is_some()
+    }
+
+    /// A number that rises with each write.
+    #[doc(hidden)]
+    pub fn writes_so_far(&self) -> u64 {
+        self.stored.durability.last_step
+    }
+
+    /// Stores the [receipt](receipts) of a write that has just run at a key hash that this node serves.
+    #[doc(hidden)]
+    pub fn remember(&mut self, now: Instant, key_hash: KeyHash, id: WriteId, answer: &[u8], copies: u8) {
+        if !self.may_write(key_hash) {
+            return;
+        }
+        let ends = if self.has_many_tombstones() { now + receipts::LIFETIME_MIN } else { entries::deletion_ends(now) };
+        let options = WriteOptions { expires: Some(ends), copies, awaits_copies: true };
+        self.put_tombstone(now, key_hash, id.receipt(key_hash, answer), options, Basis::Nothing);
+    }
+
+    /// The other half of the room is for deletions. Beyond it, their tombstones end even while a missing member needs them.
+    fn has_many_tombstones(&self) -> bool {
+        let entries = &self.stored.entries;
+        let bytes = entries.deleted() * TOMBSTONE_BYTES + entries.tombstone_bytes();
+        entries.deleted() > entries.limits().entries_max / 2 || bytes > entries.limits().bytes_max / 4
     }
 
     fn put_tombstone(
@@ -328,15 +373,7 @@ impl<W> Replica<W> {
             };
             freed.entries += 1;
             freed.bytes += victim.bytes();
-            let tombstone_bytes =
-                self.stored.entries.deleted() * TOMBSTONE_BYTES + self.stored.entries.tombstone_bytes();
-            // The other half is for deletions. Beyond the limit, their tombstones end even while a missing member needs them.
-            let ends =
-                if self.stored.entries.deleted() > limits.entries_max / 2 || tombstone_bytes > limits.bytes_max / 4 {
-                    now + EVICTED_FOR
-                } else {
-                    entries::deletion_ends(now)
-                };
+            let ends = if self.has_many_tombstones() { now + EVICTED_FOR } else { entries::deletion_ends(now) };
             let options = WriteOptions { expires: Some(ends), copies: victim.copies(), awaits_copies: false };
             self.put_tombstone(
                 now,

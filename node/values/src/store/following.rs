@@ -75,6 +75,7 @@ impl Store {
             return;
         }
         self.0.has_collections.store(cluster.present().all(|member| member.has_collections), Relaxed);
+        self.0.has_queues.store(cluster.has_queues(), Relaxed);
         let is_alone = held.is_alone || self.0.node.get().is_none();
         if is_alone {
             cluster.others.clear();

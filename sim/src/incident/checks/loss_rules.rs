@@ -309,8 +309,9 @@ impl<'a> Case<'a> {
         let mut losses =
             self.run.history.disk_losses.iter().filter(|loss| loss.node == node && self.period.contains(&loss.at));
         // A collection is saved in parts, so it can be lost although the part with this write is readable.
-        losses.any(|loss| !loss.kept.contains(&self.miss.write) || matches!(self.kind, Kind::List | Kind::Transfer))
-            || self.is_below_mount_point(node)
+        losses.any(|loss| {
+            !loss.kept.contains(&self.miss.write) || matches!(self.kind, Kind::List | Kind::Transfer | Kind::Queue)
+        }) || self.is_below_mount_point(node)
     }
 
     /// Whether a node has saved the write while it lacked its volume, which then hides that directory.

@@ -69,7 +69,7 @@ impl Generator<'_> {
     /// With few kinds, the faults of one do not hide those of another.
     fn add_workload(&mut self) {
         let count = self.draft.pick(&[1, 1, 2, 4]);
-        let weighted = [Kind::ALL, &[Kind::Lock, Kind::Lock, Kind::Transfer]].concat();
+        let weighted = [Kind::of_every_mode(), vec![Kind::Lock, Kind::Lock, Kind::Transfer]].concat();
         let kinds = Vec::from_iter((0..count).map(|_| self.draft.pick(&weighted).word())).join(",");
         let rate = self.draft.pick(&[10, 20, 40]);
         let keys = self.draft.pick(&[20, 40, 80]);

@@ -2,7 +2,7 @@
 
 use libfuzzer_sys::arbitrary::{self, Arbitrary};
 use swimring::proto::redis::reply::Reply;
-use swimring::proto::redis::table::COMMANDS;
+use swimring_redis::commands::table;
 
 use crate::lua::Script;
 
@@ -12,7 +12,7 @@ const NUMBERS: &str = "0 1 2 -1 -2 33 1000 1.5 (1 1e308 inf -inf nan 2147483647 
     9223372036854775807 -9223372036854775808 18446744073709551615";
 const OPTIONS: &str = "NX XX GT LT CH INCR GET EX PX EXAT PXAT KEEPTTL PERSIST REPLACE DB BEFORE AFTER BYSCORE BYLEX REV LIMIT \
     WITHSCORES WITHSCORE MATCH COUNT TYPE * - + [a (a LOAD EXISTS FLUSH LIST INFO SETNAME SETINFO LIB-NAME REPLY OFF SKIP KILL \
-    CHANNELS NUMSUB DOCS";
+    CHANNELS NUMSUB DOCS LEFT RIGHT MIN MAX RANK MAXLEN MINID NOMKSTREAM STREAMS $ ~ 1-1 1-* SET INCRBY OVERFLOW SAT u63 i64 #1";
 
 #[derive(Arbitrary, Debug)]
 pub(crate) enum Request<'a> {
@@ -20,6 +20,8 @@ pub(crate) enum Request<'a> {
     Script(Script<'a>, Vec<Word<'a>>),
     /// A script of any bytes, for the compiler.
     Source(&'a [u8]),
+    /// Any bytes, for the decoder of MessagePack.
+    Packed(&'a [u8]),
 }
 
 #[derive(Arbitrary, Debug)]
@@ -59,7 +61,8 @@ impl Word<'_> {
 
 impl Command<'_> {
     pub(crate) fn words(&self) -> Vec<Vec<u8>> {
-        let mut words = vec![COMMANDS[usize::from(self.name) % COMMANDS.len()].name.into()];
+        let spec = table::all().nth(usize::from(self.name) % table::all().len()).expect("the index is in range");
+        let mut words = vec![spec.name.into()];
         words.extend(self.key.map(|key| Word::Key(key).bytes()));
         words.extend(self.arguments.iter().map(Word::bytes));
         words
@@ -75,6 +78,7 @@ impl Request<'_> {
                 [eval(script.to_string().as_bytes()), arguments.iter().map(Word::bytes).collect()].concat()
             }
             Self::Source(source) => eval(source),
+            Self::Packed(bytes) => [eval(b"return cmsgpack.pack(cmsgpack.unpack(ARGV[1]))"), vec![bytes.to_vec()]].concat(),
         };
         // A command has the form of an array of strings.
         Reply::Array(words.into_iter().map(Reply::text).collect()).write(false, out);

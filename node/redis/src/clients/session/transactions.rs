@@ -5,14 +5,15 @@ use std::collections::btree_map::Entry;
 
 use bytes::Bytes;
 
-use super::super::keyed::{self, Keyed, Target};
+use super::super::keyed::{self, Keyed, Origin};
 use super::super::quota::{LIMITS_IN_WORDS, Quota};
-use super::{Session, is_keyed, no_handler, pacing};
+use super::routing::{Routed, Sequence};
+use super::{Session, no_handler, pacing};
 use crate::commands::reply::Reply;
 use crate::commands::run::{CommandResult, VERSION};
 use crate::commands::split::Command;
 use crate::commands::table::{Definition, Keys, READ_VERSION, Spec};
-use crate::commands::{database_of, tag};
+use crate::commands::{cross_slot, database_of, tag};
 
 /// The commands since `MULTI`.
 #[derive(Default)]
@@ -82,7 +83,7 @@ impl Session {
 
     async fn watch(&mut self, keys: &[Bytes]) -> Result<Reply, Reply> {
         let ask: Vec<Keyed> = keys.iter().map(version_of).collect();
-        let versions = keyed::run(&self.shared.redis, self.database, &ask).await;
+        let versions = keyed::run(self.origin(), &ask).await;
         for (key, version) in keys.iter().zip(versions) {
             let Reply::Integer(version) = version else { return Err(version) };
             let Entry::Vacant(new) = self.watched.versions.entry((self.database, Bytes::copy_from_slice(key))) else {
@@ -104,7 +105,7 @@ impl Session {
             return Err(Reply::Error("EXECABORT Transaction discarded because of previous errors.".into()));
         }
         let Some((database, key)) = watched.keys().next() else {
-            let mut replies = self.run(&mut transaction.commands).await;
+            let mut replies = self.run_as(Sequence::Transaction, &mut transaction.commands).await;
             replies.extend(transaction.commands.iter().map(|_| keyed::too_long()));
             return Ok(Reply::Array(replies));
         };
@@ -126,12 +127,16 @@ impl Session {
         for command in commands {
             let definition = self.check(&command)?;
             let spec = &definition.spec;
-            if is_keyed(spec, &command) {
-                keyed.push(Keyed::new(spec, command));
-                others.push(None);
-                are_together &= selected == database;
-                continue;
-            }
+            let command = match self.route(Sequence::Transaction, definition, command).await {
+                Routed::ToOwners(command) => {
+                    keyed.push(command);
+                    others.push(None);
+                    are_together &= selected == database;
+                    continue;
+                }
+                Routed::Alone(checked, command) => checked.map(|_| command)?,
+                Routed::Blocks(_) => unreachable!("no command of a transaction blocks"),
+            };
             if spec.keys != Keys::None {
                 let name = spec.name;
                 return Err(Reply::error(format_args!("{name} cannot be in a transaction with WATCH")));
@@ -144,7 +149,7 @@ impl Session {
         if keyed.is_empty() {
             // The keys may live anywhere: nothing depends on them but whether the others run.
             for ((database, key), version) in watched {
-                let now = keyed::run(&self.shared.redis, *database, &[version_of(key)]).await;
+                let now = keyed::run(Origin { database: *database, ..self.origin() }, &[version_of(key)]).await;
                 match now.first() {
                     Some(Reply::Integer(now)) if *now as u64 == *version => {}
                     Some(Reply::Error(_)) => return Err(now.into_iter().next().unwrap_or_default()),
@@ -153,11 +158,11 @@ impl Session {
             }
             return Ok(Reply::Array(self.run_others(others, Vec::new()).await));
         }
-        if !are_together || !keyed.iter().flat_map(Keyed::tags).all(|other| other == tag) {
-            return Err(Reply::Error("CROSSSLOT Keys in request don't hash to the same slot".into()));
+        if !are_together || !keyed.iter().all(|command| command.is_at(tag)) {
+            return Err(cross_slot());
         }
         let versions: Vec<(Bytes, u64)> = watched.iter().map(|((_, key), version)| (key.clone(), *version)).collect();
-        let answers = match keyed::run_watched(&self.shared.redis, Target { database, tag }, &versions, &keyed).await {
+        let answers = match keyed::run_watched(Origin { database, ..self.origin() }, &versions, &keyed).await {
             Reply::Array(answers) => answers,
             changed => return Ok(changed),
         };
@@ -186,5 +191,5 @@ impl Session {
 
 /// The command for the version of a key.
 fn version_of(key: &Bytes) -> Keyed {
-    Keyed::new(&READ_VERSION.spec, vec![Bytes::from_static(VERSION.as_bytes()), key.clone()])
+    Keyed::new(&READ_VERSION, vec![Bytes::from_static(VERSION.as_bytes()), key.clone()])
 }

@@ -20,6 +20,7 @@ use swimring_values::replica::{GROUPS_LOG2, GroupPositions};
 use swimring_values::store::Store;
 
 use super::{Listing, Page, Part, Position, Question, Until, group_of, join};
+use crate::transfer::parcels::{self, Parcels};
 use crate::transfer::{ANSWER_TIMEOUT, Failed, answer_of};
 
 pub(crate) const SERVICE: &str = "swimring.export.held";
@@ -43,12 +44,15 @@ struct HolderPart {
     vouches_for: Vec<u64>,
 }
 
-pub(crate) fn service(store: Store) -> service::Entry {
+pub(crate) fn service(store: Store, parcels: Parcels) -> service::Entry {
     let answer = move |request: Request| {
         let store = store.clone();
+        let parcels = parcels.clone();
         async move {
             let question = codec::decode_long(&request.body).map_err(|_| "this is not a question about values")?;
-            Ok::<_, ServiceError>(encode(&part(&store, &question).await))
+            let answer = encode(&part(&store, &question).await);
+            let calls = store.calls().ok_or("the node has ended")?;
+            Ok::<_, ServiceError>(parcels.wrap(&calls, answer))
         }
     };
     service::Entry::new(handler(answer)).everywhere()
@@ -95,11 +99,11 @@ pub(super) async fn ask(node: &Host, lists: &Lists, from: &Position) -> Result<P
     let page = Question::new(node, 0, from, holders.len())?;
     let question = encode(&HolderQuestion { page, present: lists.present_id(), settled: lists.settled_id() });
     let options = CallOptions::new(SERVICE, "export", question, ANSWER_TIMEOUT).idempotent(true);
-    let calls = holders.iter().map(|holder| node.calls().call(options.clone().at(*holder, Scope::Members)));
+    let calls = holders.iter().map(|holder| parcels::ask(node.calls(), options.clone().at(*holder, Scope::Members)));
     let mut parts = Vec::new();
-    for (holder, response) in holders.iter().zip(join_all(calls).await) {
+    for (holder, outcome) in holders.iter().zip(join_all(calls).await) {
         // A member that cannot answer counts as absent.
-        if let Ok(part) = answer_of::<Option<HolderPart>>(node, *holder, response.outcome) {
+        if let Ok(part) = answer_of::<Option<HolderPart>>(node, *holder, outcome) {
             parts.push(part.ok_or_else(Failed::ring_changes)?);
         }
     }

@@ -205,7 +205,7 @@ fn set_data(data: &mut Data, words: &[&str]) -> Parsed<()> {
         match pair(word)? {
             ("rate", value) => data.rate = within("a rate", value.trim_end_matches("/s"), RATES)?,
             ("keys", value) => data.keys = within("keys", value, 1..=10_000)?,
-            ("kinds", "all") => data.kinds = super::Kind::ALL.into(),
+            ("kinds", "all") => data.kinds = super::Kind::of_every_mode(),
             ("kinds", value) => data.kinds = list(value)?,
             ("deadline", value) => data.deadline = time_within("a deadline", value, SECOND..=60 * SECOND)?,
             (other, _) => return Err(unknown_or_replaced(other, &["rate", "keys", "kinds", "deadline"])),

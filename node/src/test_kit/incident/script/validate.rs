@@ -116,7 +116,9 @@ impl Script {
                 format!("{running} nodes would wait for more with --expect {}: add nodes, or lower it", options.expect),
             )?;
         }
-        Ok(())
+        let has_queues = self.data.kinds.contains(&super::Kind::Queue);
+        let obey_majority = self.options_of_nodes().all(|options| options.majority);
+        require(obey_majority || !has_queues, "`kinds=queues` needs `options --majority`")
     }
 
     fn options_of_nodes(&self) -> impl Iterator<Item = NodeOptions> {

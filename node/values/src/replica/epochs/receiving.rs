@@ -89,7 +89,7 @@ impl<W> Epochs<W> {
     fn apply_frame(&mut self, stored: &mut Stored<W>, mut frame: Frame, mut bytes: &[u8]) -> Result<(), Malformed> {
         while !bytes.is_empty() {
             let message;
-            (message, bytes) = codec::decode_long_prefix(bytes)?;
+            (message, bytes) = codec::decode_huge_prefix(bytes)?;
             self.apply(stored, &mut frame, message)?;
         }
         stored.entries.log.end_step();

@@ -96,7 +96,7 @@ impl Reader {
         let mut seal = None;
         while !records.is_empty() {
             let record;
-            (record, records) = codec::decode_long_prefix(records).map_err(|_| LaterFormat)?;
+            (record, records) = codec::decode_huge_prefix(records).map_err(|_| LaterFormat)?;
             match record {
                 Record::Put(item) if item.key.0.len() > u16::MAX.into() => return Err(LaterFormat),
                 Record::Put(item) => {

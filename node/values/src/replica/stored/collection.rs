@@ -1,4 +1,4 @@
-//! Hashes, lists, sets and sorted sets: their elements, the edits that change them, and their form as one value.
+//! Hashes, lists, sets, sorted sets and streams: their elements, the edits that change them, and their form as one value.
 //!
 //! The same edits make the same collection at every node, so copies and files get edits instead of whole values.
 
@@ -15,6 +15,9 @@ use super::tree::Tree;
 /// About how much memory an element takes besides its bytes.
 pub const ELEMENT_BYTES: usize = 100;
 
+/// The longest whole value. A block of the files has to hold it.
+pub const BYTES_MAX: usize = 2_000_000_000;
+
 /// What a collection is. Its value begins with this number.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
 #[expect(clippy::exhaustive_enums, reason = "only the packages of Swimring use it")]
@@ -27,12 +30,18 @@ pub enum Kind {
     Set = 4,
     /// Names by their scores. A value is a float of 8 bytes, big endian.
     SortedSet = 5,
+    /// Stored like a list. Needs `Formats::QUEUES`.
+    Stream = 6,
 }
 
 impl Kind {
+    fn has_names(self) -> bool {
+        !matches!(self, Self::List | Self::Stream)
+    }
+
     /// The kind of a value, if it is a collection.
     pub fn of(value: &[u8]) -> Option<Self> {
-        [Self::Hash, Self::List, Self::Set, Self::SortedSet]
+        [Self::Hash, Self::List, Self::Set, Self::SortedSet, Self::Stream]
             .into_iter()
             .find(|kind| value.first() == Some(&(*kind as u8)))
     }
@@ -93,7 +102,8 @@ pub struct Element {
 
 impl Element {
     fn new(cursor: u64, order: u64, name: &[u8], value: &[u8]) -> Self {
-        Self { cursor, order, name_bytes: name.len() as u32, bytes: [name, value].concat().into() }
+        let bytes = if name.is_empty() { value.into() } else { [name, value].concat().into() };
+        Self { cursor, order, name_bytes: name.len() as u32, bytes }
     }
 
     pub fn name(&self) -> &[u8] {
@@ -156,11 +166,11 @@ impl Collection {
     pub(crate) fn decode(value: &[u8]) -> Option<Self> {
         let kind = Kind::of(value)?;
         let mut named = Vec::new();
-        let mut ordered: Vec<Element> = if kind == Kind::List {
-            let values: Vec<Slice<'_>> = codec::decode_long(&value[1..]).ok()?;
+        let mut ordered: Vec<Element> = if !kind.has_names() {
+            let values: Vec<Slice<'_>> = codec::decode_huge(&value[1..]).ok()?;
             values.iter().map(|value| Element::new(0, 0, b"", value.0)).collect()
         } else {
-            let pairs: Vec<(Slice<'_>, Slice<'_>)> = codec::decode_long(&value[1..]).ok()?;
+            let pairs: Vec<(Slice<'_>, Slice<'_>)> = codec::decode_huge(&value[1..]).ok()?;
             let element = |((name, value), number): ((Slice<'_>, Slice<'_>), u64)| {
                 let order = if kind == Kind::SortedSet { order_of(value.0)? } else { number };
                 Some(Element::new(cursor_of(name.0), order, name.0, value.0))
@@ -183,7 +193,7 @@ impl Collection {
         let mut value = Vec::with_capacity(self.whole_bytes());
         codec::encode(&(self.kind as u8, self.len()), &mut value);
         for element in self.ordered.iter_from(0) {
-            if self.kind != Kind::List {
+            if self.kind.has_names() {
                 codec::encode(&Slice(element.name()), &mut value);
             }
             codec::encode(&Slice(element.value()), &mut value);
@@ -250,7 +260,7 @@ impl Collection {
     /// Applies encoded edits. Those that do not fit the collection change nothing.
     pub fn apply(&mut self, edits: &[u8]) {
         for edit in decode_edits(edits) {
-            match (edit, self.kind == Kind::List) {
+            match (edit, !self.kind.has_names()) {
                 (Edit::Put(name, value), false) => self.put(name.0, value.0),
                 (Edit::Remove(name), false) => {
                     if let Some(position) = self.get(name.0).map(|held| self.position(held)) {
@@ -293,7 +303,7 @@ impl Collection {
     fn remove(&mut self, position: usize) {
         let removed = self.ordered.remove(position);
         self.element_bytes -= bytes_of(self.kind, &removed);
-        if self.kind != Kind::List {
+        if self.kind.has_names() {
             self.named.remove(self.find(removed.cursor, removed.name()).0);
         }
     }
@@ -301,7 +311,7 @@ impl Collection {
 
 /// How many bytes an element takes in the whole value.
 pub(crate) fn bytes_of(kind: Kind, element: &Element) -> usize {
-    let name = if kind == Kind::List { 0 } else { length_bytes(element.name().len()) };
+    let name = if !kind.has_names() { 0 } else { length_bytes(element.name().len()) };
     name + length_bytes(element.value().len()) + element.bytes.len()
 }
 

@@ -6,6 +6,7 @@ use swimring_membership::Instant;
 
 use super::Stored;
 use super::entries::Entry;
+use super::receipts::is_receipt;
 use super::versions::written_at;
 
 /// A tombstone that expires at a lower age is that of an eviction in a busy cache. All others last twice as long.
@@ -35,7 +36,7 @@ impl<W> Stored<W> {
             if !entry.is_deleted() {
                 return has_room || is_needed(entry);
             }
-            if !is_needed(entry) {
+            if is_receipt(entry) || !is_needed(entry) {
                 return false;
             }
             // If the surplus were kept, it would displace the tombstones of deletions.

@@ -47,6 +47,7 @@ pub(crate) struct PresentMember {
     pub(crate) has_collections: bool,
     pub(crate) knows_lineage: bool,
     pub(crate) has_transfers: bool,
+    pub(crate) has_queues: bool,
 }
 
 #[derive(Debug)]
@@ -97,6 +98,7 @@ impl PresentMember {
             has_collections: record.formats().contains(Formats::COLLECTIONS),
             knows_lineage: record.formats().contains(Formats::LINEAGE),
             has_transfers: record.formats().contains(Formats::TRANSFERS),
+            has_queues: record.formats().contains(Formats::QUEUES),
         }
     }
 }
@@ -148,6 +150,10 @@ impl ClusterView {
 
     pub(crate) fn has_transfers(&self, process: Instance) -> bool {
         self.others.get(&process.node).is_some_and(|other| other.process == process && other.has_transfers)
+    }
+
+    pub(crate) fn has_queues(&self) -> bool {
+        self.present().all(|member| member.has_queues)
     }
 
     pub(crate) fn is_owner(&self, node: NodeId) -> bool {

@@ -28,6 +28,8 @@ pub(crate) struct Wakeups<W> {
     runner: Option<W>,
     watchers: BTreeMap<WatcherId, W>,
     watchers_so_far: u64,
+    /// Watchers of single keys, by key hash and the number of the key.
+    key_watchers: BTreeMap<(KeyHash, u64), W>,
 }
 
 impl<W> Default for Wakeups<W> {
@@ -38,6 +40,7 @@ impl<W> Default for Wakeups<W> {
             runner: None,
             watchers: BTreeMap::new(),
             watchers_so_far: 0,
+            key_watchers: BTreeMap::new(),
         }
     }
 }
@@ -108,18 +111,38 @@ impl<W> Stored<W> {
         self.wakeups.watchers.remove(&id);
     }
 
+    /// Sets the one watcher that waits until this very key changes, or this node no longer serves it.
+    pub(crate) fn set_key_watcher(&mut self, key_hash: KeyHash, key: &[u8], watcher: Option<W>) {
+        let id = (key_hash, self.entries.key_number(key));
+        match watcher {
+            Some(watcher) => self.wakeups.key_watchers.insert(id, watcher),
+            None => self.wakeups.key_watchers.remove(&id),
+        };
+    }
+
+    pub(crate) fn release_watchers_of_key(&mut self, key_hash: KeyHash, key: u64) {
+        release_at(key_hash, &mut self.wakeups.watchers, &mut self.released);
+        self.released.extend(self.wakeups.key_watchers.remove(&(key_hash, key)));
+    }
+
     pub(crate) fn release_watchers(&mut self, key_hash: KeyHash) {
-        while let Some((&id, _)) = self.wakeups.watchers.range((key_hash, 0)..=(key_hash, u64::MAX)).next() {
-            self.released.extend(self.wakeups.watchers.remove(&id));
-        }
+        release_at(key_hash, &mut self.wakeups.watchers, &mut self.released);
+        release_at(key_hash, &mut self.wakeups.key_watchers, &mut self.released);
     }
 
     /// Releases the watchers of keys that this node no longer serves.
     pub(crate) fn release_watchers_of_moved_keys(&mut self) {
-        let key_hashes = self.wakeups.watchers.keys().map(|(key_hash, _)| *key_hash);
+        let key_hashes =
+            self.wakeups.watchers.keys().chain(self.wakeups.key_watchers.keys()).map(|(key_hash, _)| *key_hash);
         let moved: Vec<KeyHash> = key_hashes.filter(|key_hash| self.access(*key_hash) != Access::Served).collect();
         for key_hash in moved {
             self.release_watchers(key_hash);
         }
+    }
+}
+
+fn release_at<W>(key_hash: KeyHash, watchers: &mut BTreeMap<(KeyHash, u64), W>, released: &mut Vec<W>) {
+    while let Some((&id, _)) = watchers.range((key_hash, 0)..=(key_hash, u64::MAX)).next() {
+        released.extend(watchers.remove(&id));
     }
 }

@@ -202,7 +202,7 @@ impl Transfers {
         pull.partial.extend_from_slice(piece.bytes.0);
         let mut rest = &pull.partial[..];
         let mut staged = Vec::new();
-        while let Ok((item, after)) = codec::decode_long_prefix::<Item<'_>>(rest) {
+        while let Ok((item, after)) = codec::decode_huge_prefix::<Item<'_>>(rest) {
             rest = after;
             if item.key.0.len() > u16::MAX.into() {
                 return None;

@@ -1,0 +1,117 @@
+//! One call with commands to their owner, and what clients are told if it fails.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use swimring_forwarder::{Outcome, Unknown, Why};
+use swimring_membership::codec::{self, Slice};
+use swimring_runtime::calls::retries::is_transient;
+use swimring_runtime::calls::{CallOptions, Calls};
+use swimring_runtime::host::CALL_TIMEOUT;
+
+use crate::commands::reply::Reply;
+use crate::commands::split::Command;
+use crate::service::{Batch, BatchReplies, SERVICE};
+
+/// Where commands run: in a database, at the owner of a tag.
+#[derive(Copy, Clone)]
+pub(super) struct Target<'a> {
+    pub(super) database: u8,
+    pub(super) tag: &'a [u8],
+}
+
+/// Why a call has brought no replies.
+#[derive(Clone)]
+pub(super) struct Failure {
+    pub(super) reply: Reply,
+    pub(super) kind: FailureKind,
+}
+
+#[derive(Copy, Clone, PartialEq, Eq)]
+pub(super) enum FailureKind {
+    MayHaveRun,
+    /// It has not run, and may run a little later.
+    Refused,
+    /// This node knows no owner, so its client had better ask another one.
+    NoOwner,
+    Final,
+}
+
+impl Failure {
+    pub(super) fn lost() -> Self {
+        Self { reply: may_have_run(Unknown::Lost), kind: FailureKind::MayHaveRun }
+    }
+
+    pub(super) fn other_release() -> Self {
+        Self { reply: other_release(), kind: FailureKind::Final }
+    }
+
+    pub(super) fn is_transient(&self) -> bool {
+        matches!(self.kind, FailureKind::MayHaveRun | FailureKind::Refused)
+    }
+}
+
+pub(super) fn batch_of<'a>(
+    database: u8,
+    watched: &'a [(Bytes, u64)],
+    commands: impl Iterator<Item = &'a Command>,
+) -> Batch<'a> {
+    let watched = watched.iter().map(|(key, version)| (Slice(key), *version)).collect();
+    let commands = commands.map(|command| command.iter().map(|argument| Slice(argument)).collect()).collect();
+    Batch { database, watched, commands }
+}
+
+/// Sends commands to the owner of their keys, without a ticket.
+pub(super) async fn ask<'a>(
+    calls: &Arc<Calls>,
+    target: Target<'_>,
+    watched: &'a [(Bytes, u64)],
+    commands: impl Iterator<Item = &'a Command>,
+    is_read: bool,
+) -> Result<BatchReplies, Reply> {
+    let batch = batch_of(target.database, watched, commands).encode(&calls.clock);
+    call(calls, Bytes::copy_from_slice(target.tag), batch, is_read).await.map_err(|failure| failure.reply)
+}
+
+/// Sends an encoded [`Batch`] to the owner of `tag`.
+pub(super) async fn call(calls: &Arc<Calls>, tag: Bytes, batch: Bytes, is_read: bool) -> Result<BatchReplies, Failure> {
+    let call = || CallOptions::new(SERVICE, tag.clone(), batch.clone(), CALL_TIMEOUT).idempotent(is_read);
+    let response = calls.call_across_failover(is_read, call).await;
+    let kind = match &response.outcome {
+        Outcome::Unknown(_) => FailureKind::MayHaveRun,
+        Outcome::NotExecuted(why) if why.why() == Why::NoOwner => FailureKind::NoOwner,
+        _ if is_transient(&response) => FailureKind::Refused,
+        _ => FailureKind::Final,
+    };
+    let body = result(response.outcome).map_err(|reply| Failure { reply, kind })?;
+    codec::decode_long(&body).map_err(|_| Failure::other_release())
+}
+
+pub(super) fn may_have_run(why: impl std::fmt::Display) -> Reply {
+    Reply::Error(format!("UNKNOWN it may have run: {why}"))
+}
+
+/// Whether this is the error of a command whose owner was lost before the deadline.
+pub(super) fn is_lost(error: &Reply) -> bool {
+    *error == Failure::lost().reply
+}
+
+pub(super) fn other_release() -> Reply {
+    Reply::error("the owner of the key runs another release")
+}
+
+/// The answer of another node, or why there is none, in words that say whether the command may have run.
+pub(super) fn result(outcome: Outcome<Bytes>) -> Result<Bytes, Reply> {
+    match outcome {
+        Outcome::Ok(body) => Ok(body),
+        Outcome::Executed(error) => Err(Reply::error(String::from_utf8_lossy(&error))),
+        Outcome::NotExecuted(why) if why.why() == Why::NoOwner => Err(not_joined(why)),
+        Outcome::NotExecuted(why) => Err(Reply::Error(format!("TRYAGAIN it has not run: {why}"))),
+        Outcome::Unknown(why) => Err(may_have_run(why)),
+    }
+}
+
+/// The answer of a node that could not join its cluster in time. Client libraries know the code, and some repeat the command.
+pub(super) fn not_joined(why: impl std::fmt::Display) -> Reply {
+    Reply::Error(format!("LOADING it has not run: {why}"))
+}

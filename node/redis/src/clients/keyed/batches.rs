@@ -1,0 +1,144 @@
+//! Groups the parts of a client's commands by owner, and sends one such batch.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use swimring_membership::NodeId;
+use swimring_membership::codec::Slice;
+use swimring_ring::KeyHash;
+
+use super::Keyed;
+use crate::clients::calling::{Failure, batch_of, call};
+use crate::clients::repeating::Repetition;
+use crate::clients::sharing::{self, Route};
+use crate::commands::split::Command;
+use crate::node::Redis;
+use crate::service::{Batch, BatchReplies, COMMANDS_MAX, Tickets};
+
+/// Soft limit for one batch, like [`COMMANDS_MAX`]. Beyond it, only commands at the same key hash are added.
+const BATCH_BYTES_MAX: usize = 1 << 20;
+
+/// A command for one key.
+#[derive(Copy, Clone)]
+pub(super) struct Part<'a> {
+    pub(super) key_hash: KeyHash,
+    pub(super) command: &'a Command,
+    pub(super) of: &'a Keyed,
+    /// The same for all parts at its key hash.
+    pub(super) repetition: Repetition,
+    /// The position of its reply among those of all parts.
+    pub(super) answer: usize,
+}
+
+impl Part<'_> {
+    pub(super) fn is_read(&self) -> bool {
+        self.of.definition.spec.is_read
+    }
+
+    pub(super) fn is_beside(&self, next: &Self) -> bool {
+        self.key_hash == next.key_hash
+    }
+}
+
+/// The commands that one owner gets together.
+pub(super) struct OwnerBatch<'a> {
+    pub(super) owner: Option<NodeId>,
+    pub(super) parts: Vec<Part<'a>>,
+    /// Whether it runs in a workspace, as scripts do. It has only one key hash then.
+    is_program: bool,
+    bytes: usize,
+}
+
+/// Those at one key hash stay in one batch.
+pub(super) fn group_by_owner<'a>(redis: &Redis, parts: &[Part<'a>]) -> Vec<OwnerBatch<'a>> {
+    let view = redis.host().view();
+    let mut batches: Vec<OwnerBatch<'a>> = Vec::new();
+    // The position of each owner's last batch.
+    let mut last_batches = BTreeMap::new();
+    for together in parts.chunk_by(Part::is_beside) {
+        let owner = view.ring().owner(together[0].key_hash).ok();
+        let is_program = together.iter().any(|part| part.of.step.is_some());
+        let at = last_batches.entry(owner).or_insert(batches.len());
+        if is_program || batches.get(*at).is_none_or(OwnerBatch::is_full) {
+            *at = batches.len();
+            batches.push(OwnerBatch { owner, parts: Vec::new(), is_program, bytes: 0 });
+        }
+        let batch = &mut batches[*at];
+        batch.bytes += together.iter().flat_map(|part| part.command).map(Bytes::len).sum::<usize>();
+        batch.parts.extend_from_slice(together);
+    }
+    batches
+}
+
+impl<'a> OwnerBatch<'a> {
+    fn is_full(&self) -> bool {
+        self.is_program || self.parts.len() >= COMMANDS_MAX || self.bytes >= BATCH_BYTES_MAX
+    }
+
+    fn is_read(&self) -> bool {
+        self.parts.iter().all(Part::is_read)
+    }
+
+    fn commands(&self) -> impl ExactSizeIterator<Item = &'a Command> + Clone {
+        self.parts.iter().map(|part| part.command)
+    }
+
+    /// Whether the owner's own node has to make a call too.
+    pub(super) fn needs_call(&self) -> bool {
+        self.is_program || self.parts.iter().any(|part| part.repetition != Repetition::Never)
+    }
+
+    fn tickets(&self) -> Tickets {
+        let firsts = (0..self.parts.len()).filter(|at| *at == 0 || !self.parts[at - 1].is_beside(&self.parts[*at]));
+        firsts.filter_map(|at| Some((at, self.parts[at].repetition.ticket()?))).collect()
+    }
+
+    /// Sends it in a call that it shares with other clients if possible, and otherwise in one of its own.
+    pub(super) async fn send(
+        &self,
+        redis: &Redis,
+        database: u8,
+        watched: &[(Bytes, u64)],
+        may_share: bool,
+    ) -> Result<BatchReplies, Failure> {
+        let is_shared = may_share && !self.is_program && sharing::takes(redis, self.commands());
+        if is_shared && let Some(owner) = self.owner {
+            let route = Route { owner, database, is_read: self.is_read() };
+            return Ok(Some(sharing::ask(redis, route, self.commands(), &self.tickets()).await?.into_vec()));
+        }
+        let batch = batch_of(database, watched, self.parts.iter().map(|part| part.command));
+        let replies = Box::pin(self.send_alone(redis, batch)).await?;
+        // Without the first answer, asking again could go on forever.
+        let is_valid = replies.as_ref().is_none_or(|replies| replies.first().is_some_and(Option::is_some));
+        if is_valid { Ok(replies) } else { Err(Failure::other_release()) }
+    }
+
+    async fn send_alone<'b>(&'b self, redis: &Redis, mut batch: Batch<'b>) -> Result<BatchReplies, Failure> {
+        let tag = Bytes::copy_from_slice(self.parts[0].of.tag_of(self.parts[0].command));
+        let send = |batch: &Batch<'_>| {
+            call(redis.calls(), tag.clone(), batch.encode_with(&redis.calls().clock, &self.tickets()), self.is_read())
+        };
+        if redis.has_queues() {
+            let replies = send(&batch).await?;
+            let lacks_script = replies.as_ref().is_some_and(Vec::is_empty);
+            if !lacks_script {
+                return Ok(replies);
+            }
+        }
+        self.add_texts(&mut batch);
+        send(&batch).await
+    }
+
+    /// Replaces the first use of each script's digest with its text.
+    fn add_texts<'b>(&'b self, batch: &mut Batch<'b>) {
+        let mut digests = BTreeSet::new();
+        for (part, command) in self.parts.iter().zip(&mut batch.commands) {
+            if let Some(text) = part.of.step.as_ref().and_then(|step| step.text.as_ref())
+                && digests.insert(&part.command[1])
+            {
+                command[0] = Slice(if part.is_read() { b"EVAL_RO" } else { b"EVAL" });
+                command[1] = Slice(text);
+            }
+        }
+    }
+}

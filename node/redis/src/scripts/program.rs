@@ -1,0 +1,91 @@
+//! A *program*: the scripts and commands of one client at one key hash that run as one atomic step.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use swimring_membership::codec::Slice;
+use swimring_runtime::service::Request;
+
+use crate::commands::parser;
+use crate::commands::split::Command;
+use crate::commands::table::{self, Keys};
+use crate::known_scripts::KnownScripts;
+use crate::service::{Batch, Ticket};
+
+pub(crate) struct Program {
+    pub(super) database: u8,
+    /// The time of day at the client's node.
+    pub(super) unix_ms: i64,
+    /// Its key is the tag of all keys.
+    pub(super) request: Request,
+    pub(super) watched: Vec<(Bytes, u64)>,
+    pub(super) ticket: Option<Ticket>,
+    pub(super) steps: Vec<ProgramStep>,
+}
+
+pub(super) enum ProgramStep {
+    Script(Script),
+    Command(Command),
+}
+
+pub(super) struct Script {
+    pub(super) text: Bytes,
+    pub(super) is_read_only: bool,
+    pub(super) keys: Vec<Bytes>,
+    pub(super) arguments: Vec<Bytes>,
+}
+
+impl Program {
+    pub(crate) fn is_needed_for(batch: &Batch<'_>) -> bool {
+        let mut specs = batch.commands.iter().filter_map(|command| table::find(command.first()?.0));
+        specs.any(|spec| spec.keys == Keys::Script)
+    }
+
+    /// `None` if this node does not know one of its scripts.
+    pub(crate) fn of(
+        batch: &Batch<'_>,
+        unix_ms: i64,
+        ticket: Option<Ticket>,
+        request: &Request,
+        known: &KnownScripts,
+    ) -> Option<Self> {
+        let share = |argument: &Slice<'_>| request.body.slice_ref(argument.0);
+        // The node may forget its scripts at any time.
+        let mut texts: BTreeMap<Bytes, Bytes> = BTreeMap::new();
+        let mut steps = Vec::with_capacity(batch.commands.len());
+        for command in &batch.commands {
+            let text = match &**command {
+                [Slice(b"EVAL" | b"EVAL_RO"), text, ..] => {
+                    texts.insert(known.add(&share(text)).into(), share(text));
+                    share(text)
+                }
+                [Slice(b"EVALSHA" | b"EVALSHA_RO"), digest, ..] => {
+                    texts.get(digest.0).cloned().or_else(|| known.get(digest.0))?
+                }
+                _ => {
+                    steps.push(ProgramStep::Command(command.iter().map(share).collect()));
+                    continue;
+                }
+            };
+            let count = usize::try_from(parser::number(command.get(2)?.0)?).ok()?;
+            let (keys, arguments) = command[3..].split_at_checked(count)?;
+            steps.push(ProgramStep::Script(Script {
+                text,
+                is_read_only: command[0].0.ends_with(b"_RO"),
+                keys: keys.iter().map(share).collect(),
+                arguments: arguments.iter().map(share).collect(),
+            }));
+        }
+        let watched = batch.watched.iter().map(|(key, version)| (share(key), *version)).collect();
+        Some(Self { database: batch.database, unix_ms, request: request.clone(), watched, ticket, steps })
+    }
+
+    pub(super) fn scripts(&self) -> impl Iterator<Item = &Script> {
+        self.steps.iter().filter_map(|step| if let ProgramStep::Script(script) = step { Some(script) } else { None })
+    }
+
+    /// For each script, the key that stands for it in the node's load: its first one, or else its tag.
+    pub(crate) fn main_keys(&self) -> impl Iterator<Item = &Bytes> {
+        self.scripts().map(|script| script.keys.iter().find(|key| !key.is_empty()).unwrap_or(&self.request.key))
+    }
+}

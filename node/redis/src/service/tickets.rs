@@ -1,0 +1,47 @@
+//! The owner's side of writes that may be repeated: it runs each once, and answers later attempts from its receipt.
+
+use serde::{Deserialize, Serialize};
+use swimring_membership::codec;
+use swimring_ring::KeyHash;
+use swimring_values::replica::stored::receipts::{Recalled, WriteId};
+use swimring_values::store::Replica;
+
+use super::BatchReplies;
+use crate::commands::reply::Reply;
+
+/// Accompanies the adjacent commands of one client at one key hash.
+#[derive(Copy, Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct Ticket {
+    pub(crate) id: WriteId,
+    /// Whether an earlier attempt may have run, or may still arrive.
+    pub(crate) is_repeated: bool,
+}
+
+/// Each with the position of its first command in a batch.
+pub(crate) type Tickets = Vec<(usize, Ticket)>;
+
+impl Ticket {
+    /// The replies of an earlier attempt, if the commands must not run again. They are missing if they were too long to keep.
+    pub(crate) fn recall(self, replica: &Replica, key_hash: KeyHash) -> Option<RecalledReplies> {
+        let replies = match replica.entries().recall(key_hash, self.id) {
+            Recalled::Nothing => return None,
+            Recalled::Answer(answer) => codec::decode_long::<BatchReplies>(answer).ok().flatten(),
+            Recalled::Closed => None,
+        };
+        Some(RecalledReplies(replies.unwrap_or_default().into_iter()))
+    }
+
+    /// A pop of an empty list needs no write, unless an earlier attempt could still take an element.
+    pub(crate) fn needs_receipt(self, has_had_effects: bool) -> bool {
+        has_had_effects || self.is_repeated
+    }
+}
+
+pub(crate) struct RecalledReplies(std::vec::IntoIter<Option<Reply>>);
+
+impl RecalledReplies {
+    pub(crate) fn take_next(&mut self) -> Reply {
+        let lost = || Reply::Error("UNKNOWN it has run, but its reply was lost in a failover".into());
+        self.0.next().flatten().unwrap_or_else(lost)
+    }
+}
