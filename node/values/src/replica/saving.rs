@@ -79,7 +79,7 @@ impl Saving {
     /// Whether only a rewrite can bring the files up to date. `is_large`: they are much larger than the entries.
     pub(crate) fn needs_rewrite<W>(&self, stored: &Stored<W>, is_large: bool) -> bool {
         let would_shrink = is_large && !stored.entries.log.keeps_moved_above(MOVED_BYTES_MAX);
-        let is_wanted = stored.owns_keys() && (would_shrink || !self.is_exact);
+        let is_wanted = stored.owns_keys() && (would_shrink || !self.is_exact) && !stored.entries.log.has_drafts();
         self.rewrite.is_none() && (is_wanted || stored.entries.log.has_gap)
     }
 
@@ -110,7 +110,7 @@ impl Saving {
         let mut has_advanced = false;
         stored.entries.log.is_rewriting = true;
         while rewrite.group < stored.config.layout.groups() && stored.entries.log.len() < until {
-            rewrite.log_piece(&mut stored.entries, positions);
+            rewrite.log_piece(&mut stored.entries, positions, stored.config.message_bytes_max);
             has_advanced = true;
         }
         stored.entries.log.is_rewriting = false;
@@ -144,10 +144,10 @@ impl Saving {
     ) -> Option<Batch> {
         stored.entries.log_removal_of_moved(now, KEPT_FOR);
         // The earlier files go with the last batch of a rewrite.
-        let ends_rewrite = self.rewrite.is_some_and(|rewrite| rewrite.group == stored.config.layout.groups());
+        let ends_rewrite = self.rewrite.as_ref().is_some_and(|rewrite| rewrite.group == stored.config.layout.groups());
         stored.entries.log_deferred(if ends_rewrite { usize::MAX } else { DEFERRED_BATCH_BYTES });
         let has_all = stored.entries.log.deferred.is_empty();
-        let rewritten = self.rewrite.map(|_| ends_rewrite);
+        let rewritten = self.rewrite.as_ref().map(|_| ends_rewrite);
         if ends_rewrite {
             stored.entries.log.is_rewriting = true;
             stored.entries.log_moved(now);

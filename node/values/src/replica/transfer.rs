@@ -26,6 +26,7 @@ use super::stored::encoding::{decode, encode};
 use super::stored::requests::{Outgoing, RequestOutcome};
 use super::stored::view::ClusterView;
 
+mod collections;
 mod disk;
 #[cfg(test)]
 pub(super) mod golden;

@@ -9,7 +9,7 @@ use super::Epochs;
 use super::message::Message;
 use crate::replica::stored::Stored;
 use crate::replica::stored::arcs::{Arcs, GROUPS};
-use crate::replica::stored::entries::{Change, Entry};
+use crate::replica::stored::entries::Entry;
 use crate::replica::stored::positions::{Bundle, Replacement};
 use crate::replica::transfer::{Arrival, Named};
 
@@ -42,27 +42,27 @@ impl<W> Epochs<W> {
             let group = staged[0].version.group;
             let positioned = self.positions.arcs_where(group, |_| true);
             let mut arcs = Arcs::default();
-            let mut changes = Vec::new();
+            let mut taken = Vec::new();
             for Named { version, .. } in staged {
                 let arc = self.transfers.staging.get(*version).map(|entry| self.positions.arc_of(entry.place()));
                 if let Some(arc) = arc.filter(|arc| !positioned.has(arc.number)) {
                     arcs.insert(arc.number);
-                    changes.extend(self.transfers.staging.take(*version));
+                    taken.extend(self.transfers.staging.take(*version));
                 }
             }
             self.positions.add_partial(&mut stored.entries, group, &arcs);
-            for change in changes {
-                self.store_pulled(now, stored, change);
+            for entry in taken {
+                self.store_pulled(now, stored, entry);
                 stored.entries.log.end_step();
                 stored.durability.next_step();
             }
         }
     }
 
-    fn store_pulled(&mut self, now: Instant, stored: &mut Stored<W>, change: Change) {
-        stored.hear_version(now, change.version);
-        self.wanted_copies = self.wanted_copies.max(change.copies);
-        stored.log_beyond_limit(|stored| stored.entries.replace(change));
+    fn store_pulled(&mut self, now: Instant, stored: &mut Stored<W>, entry: Entry) {
+        stored.hear_version(now, entry.version());
+        self.wanted_copies = self.wanted_copies.max(entry.copies());
+        stored.log_beyond_limit(|stored| stored.entries.replace_by(entry));
     }
 
     /// Drops the entries of those of these arcs that are partial.
@@ -115,9 +115,9 @@ impl<W> Epochs<W> {
         self.positions.set(group, &arcs, Some(bundle.position));
         for Named { version, .. } in entries {
             if self.transfers.staging.get(version).is_some_and(is_adopted)
-                && let Some(change) = self.transfers.staging.take(version)
+                && let Some(entry) = self.transfers.staging.take(version)
             {
-                self.store_pulled(now, stored, change);
+                self.store_pulled(now, stored, entry);
             }
         }
         stored.entries.log.end_step();

@@ -13,8 +13,10 @@ use super::message::{Message, Receipt, Segment};
 use super::stream::Inbound;
 use crate::replica::stored::Stored;
 use crate::replica::stored::arcs::{ArcId, Arcs, GROUPS};
+use crate::replica::stored::collection::Collection;
+use crate::replica::stored::counter::KEYS_WITH_KINDS;
 use crate::replica::stored::encoding::Item;
-use crate::replica::stored::entries::{Change, Edited, Merged, Room};
+use crate::replica::stored::entries::{Assembled, Change, Edited, Merged, Room};
 use crate::replica::stored::positions::{Bundle, Position, PositionNote, Positions, Replacement};
 use crate::replica::transfer::Priority;
 
@@ -264,7 +266,17 @@ impl<W> Epochs<W> {
         self.wanted_copies = self.wanted_copies.max(change.copies);
         let theirs = (change.version, change.is_deleted, change.content.value());
         if stored.entries.compare(change.place, change.content.key(), theirs) == Merged::Newer {
-            stored.entries.replace(change);
+            // Opening it later would hold up all commands.
+            let is_huge = change.content.bytes() > stored.config.message_bytes_max;
+            let has_kind = change.content.key().first() == Some(&KEYS_WITH_KINDS);
+            if is_huge
+                && has_kind
+                && let Some(collection) = Collection::decode(change.content.value())
+            {
+                stored.entries.replace_by(Assembled::of(collection).into_entry(change));
+            } else {
+                stored.entries.replace(change);
+            }
         }
     }
 

@@ -219,7 +219,7 @@ impl<W> Moving<W> {
         if pull.flatten().is_some() {
             return Finding::Pulls;
         }
-        let Comparison { matched, lacked, lacked_bytes } = self.compare_whole_families(now, stored, &manifest);
+        let Comparison { matched, lacked, lacked_bytes, .. } = self.compare_whole_families(now, stored, &manifest);
         if pull.is_none() && lacked_bytes > PUSHED_BYTES_MAX {
             let want = self.transfers.want(now, stored, from, manifest, Priority::Background);
             self.pulled_repairs.0.insert((from.node, group), Some(want));

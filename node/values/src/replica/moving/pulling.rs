@@ -117,7 +117,7 @@ impl<W> Moving<W> {
         let mut outcome = Ok(());
         let mut bytes_by_key_hash = BTreeMap::new();
         for Named { version, .. } in named {
-            let Some(staged) = self.transfers.staging.take(*version) else {
+            let Some(staged) = self.transfers.staging.take(*version).map(Entry::into_change) else {
                 if let Some(holder) = source.holder {
                     self.note_confirmed(now, stored, *version, holder);
                 }

@@ -1,5 +1,6 @@
 //! Replays the files of one node. A block that is torn or damaged is skipped, and nothing else.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use swimring_membership::{Instant, codec};
@@ -10,9 +11,10 @@ use super::notes::{Note, Stamp};
 use crate::replica::outages::Losses;
 use crate::replica::stored::GROUPS_LOG2;
 use crate::replica::stored::cells::Layout;
+use crate::replica::stored::collection::{Collection, Kind};
 use crate::replica::stored::durability::Seal;
 use crate::replica::stored::encoding::Item;
-use crate::replica::stored::entries::{Change, Edited, Entries, Entry, KeyValue, StoreLimits};
+use crate::replica::stored::entries::{Assembled, Change, Edited, Entries, Entry, KeyValue, StoreLimits};
 use crate::replica::stored::lineage::Lineage;
 use crate::replica::stored::log::{Checkpoint, Record};
 use crate::replica::stored::positions::Positions;
@@ -46,6 +48,8 @@ pub struct Reader {
     pub(crate) seal: Option<Seal>,
     /// In the era of that seal.
     pub(crate) lineage: Lineage,
+    /// By their numbers.
+    drafts: BTreeMap<u64, Collection>,
     now: Instant,
     time_of_day_ms: u64,
     allocate: fn(&[u8], &[u8]) -> KeyValue,
@@ -63,6 +67,7 @@ impl Reader {
             positions: None,
             seal: None,
             lineage: Lineage::default(),
+            drafts: BTreeMap::new(),
             now,
             time_of_day_ms: time_of_day.as_millis() as u64,
             allocate,
@@ -98,21 +103,17 @@ impl Reader {
             let record;
             (record, records) = codec::decode_huge_prefix(records).map_err(|_| LaterFormat)?;
             match record {
-                Record::Put(item) if item.key.0.len() > u16::MAX.into() => return Err(LaterFormat),
-                Record::Put(item) => {
-                    let content = (self.allocate)(item.key.0, item.value.0);
-                    let expires = self.expires(&item);
-                    let Item { version, writes, copies, is_deleted, .. } = item;
-                    self.entries.replace(Change {
-                        place: item.key_hash(),
-                        content,
-                        version,
-                        expires,
-                        writes,
-                        copies,
-                        is_deleted,
-                    });
+                Record::Put(item) | Record::FinishDraft { item, .. } if item.key.0.len() > u16::MAX.into() => {
+                    return Err(LaterFormat);
                 }
+                Record::Put(item) => self.entries.replace(self.change_of(&item, item.value.0)),
+                Record::BeginDraft { number, kind } => {
+                    self.drafts.insert(number, Collection::new(Kind::of(&[kind]).ok_or(LaterFormat)?));
+                }
+                Record::ExtendDraft { number, edits } => {
+                    self.drafts.entry(number).and_modify(|draft| draft.apply(edits.0));
+                }
+                Record::FinishDraft { number, draft_bytes, item } => self.finish_draft(number, draft_bytes, &item),
                 Record::Edit(item, base) => {
                     let key_hash = item.key_hash();
                     let key = item.key.0;
@@ -149,6 +150,20 @@ impl Reader {
             }
         }
         Ok(())
+    }
+
+    /// A draft is shorter if one of its blocks is damaged.
+    fn finish_draft(&mut self, number: u64, draft_bytes: usize, item: &Item<'_>) {
+        if let Some(mut collection) = self.drafts.remove(&number).filter(|draft| draft.whole_bytes() == draft_bytes) {
+            collection.apply(item.value.0);
+            self.entries.replace_by(Assembled::of(collection).into_entry(self.change_of(item, b"")));
+        }
+    }
+
+    fn change_of(&self, item: &Item<'_>, value: &[u8]) -> Change {
+        let content = (self.allocate)(item.key.0, value);
+        let Item { version, writes, copies, is_deleted, .. } = *item;
+        Change { place: item.key_hash(), content, version, expires: self.expires(item), writes, copies, is_deleted }
     }
 
     /// What has expired meanwhile expires now. It stays as a tombstone, so that no earlier version of its key comes back.
@@ -294,6 +309,21 @@ mod tests {
     const GOLDEN: &str = "0123456789abcdef000000770e76ffad0100070101010001fb7017047465787402007600070201010001fba00f0765787069726564020076\
         00070301010000056d6f76656402007600070401010000046c697374040201016101070501010000046c6973740402010162040401070701\
         010000046c697374040200016306060207056d6f7665640123456789abcdef0000000d0fdf4d3a01030109080405010201610162";
+
+    #[test]
+    fn a_draft_keeps_its_bytes_and_counts_only_if_it_is_complete() {
+        let begin = &b"\x04\x09\x02"[..];
+        let extend = &b"\x05\x09\x04\x02\x00\x01a"[..];
+        let finish = &b"\x06\x09\x04\x07\x01\x01\x01\x00\x00\x01k\x04\x02\x01\x01b"[..];
+        let list_after = |records: &[&[u8]]| {
+            let (mut reader, _) = read(&[]);
+            reader.read_records(&records.concat()).unwrap();
+            value(&reader, b"k")
+        };
+        assert_eq!(list_after(&[begin, extend, finish]).unwrap(), b"\x02\x02\x01a\x01b");
+        assert_eq!(list_after(&[begin, extend]), None);
+        assert_eq!(list_after(&[begin, finish]), None);
+    }
 
     #[test]
     fn damage_anywhere_costs_one_block() {

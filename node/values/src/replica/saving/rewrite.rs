@@ -3,28 +3,70 @@
 //! After a crash, the pieces are replayed on top of the earlier files. They only repeat what those have, so a group can
 //! end anywhere. That does not hold after a gap in the log: a group then replaces its earlier state in one block.
 
-use crate::replica::stored::entries::Entries;
-use crate::replica::stored::log::Log;
+use crate::replica::stored::collection::Pieces;
+use crate::replica::stored::entries::{Entries, Entry};
+use crate::replica::stored::log::{Draft, Log};
 use crate::replica::stored::positions::{PositionNote, Positions, Replacement};
 
 /// About how many bytes a rewrite adds to the log while it holds the store.
 pub(super) const PIECE_BYTES: usize = 128 << 10;
 
 /// How far a rewrite is.
-#[derive(Copy, Clone, Debug, Default)]
+#[derive(Debug, Default)]
 pub(super) struct Rewrite {
     /// All groups before this one are logged.
     pub(super) group: usize,
     /// If that group is begun: its entries from this position on are logged. Entries only move to lower positions.
     logged_from: Option<usize>,
+    /// The collections among those that are not complete yet.
+    drafting: Vec<Drafting>,
+}
+
+#[derive(Debug)]
+struct Drafting {
+    key: u64,
+    draft: Draft,
+    pieces: Pieces,
+}
+
+impl Drafting {
+    fn begin(entries: &mut Entries, group: usize, at: usize) -> Option<Self> {
+        let entry = &entries.group(group)[at];
+        let key = entries.key_number(entry.content().key());
+        let key_hash = entry.place();
+        let version = entry.base()?;
+        let collection = entry.collection()?.clone();
+        let draft = entries.log.begin_draft(key_hash, collection.kind(), version)?;
+        Some(Self { key, draft, pieces: collection.pieces() })
+    }
 }
 
 impl Rewrite {
-    pub(super) fn log_piece(&mut self, entries: &mut Entries, positions: Option<&Positions>) {
+    /// A collection with more than `whole_bytes_max` is logged as a draft.
+    pub(super) fn log_piece(&mut self, entries: &mut Entries, positions: Option<&Positions>, whole_bytes_max: usize) {
+        let Some(Drafting { key, draft, pieces }) = self.drafting.last_mut() else {
+            return self.log_entries(entries, positions, whole_bytes_max);
+        };
+        if let Some(edits) = pieces.next() {
+            entries.log.extend_draft(draft, &edits);
+        } else {
+            entries.finish_draft(self.group, *key, draft);
+            self.drafting.pop();
+        }
+    }
+
+    fn log_entries(&mut self, entries: &mut Entries, positions: Option<&Positions>, whole_bytes_max: usize) {
         let group = self.group;
         let bytes = if entries.log.has_gap { usize::MAX } else { PIECE_BYTES };
         let piece = entries.piece_before(group, self.logged_from, bytes);
-        let is_last = piece.start == 0;
+        let is_huge = |entry: &Entry| entry.collection().is_some() && entry.whole_bytes() > whole_bytes_max;
+        for at in piece.clone() {
+            if is_huge(&entries.group(group)[at]) {
+                self.drafting.extend(Drafting::begin(entries, group, at));
+            }
+        }
+        let has_drafts = !self.drafting.is_empty();
+        let is_last = piece.start == 0 && !has_drafts;
         let log = &mut entries.log;
         log.mended_groups = log.mended_groups.max(group as u64 + 1);
         if let Some(positions) = positions {
@@ -37,7 +79,7 @@ impl Rewrite {
         }
         self.logged_from = (!is_last).then_some(piece.start);
         self.group += usize::from(is_last);
-        entries.log_piece(group, piece);
+        entries.log_piece(group, piece, |entry| has_drafts && is_huge(entry));
     }
 }
 
@@ -61,12 +103,14 @@ mod tests {
     use std::time::Duration;
 
     use swimring_membership::Instant;
+    use swimring_membership::codec::Slice;
     use swimring_ring::KeyHash;
 
     use super::*;
     use crate::replica::saving::reading::Reader;
     use crate::replica::stored::arcs::{Arcs, Division};
-    use crate::replica::stored::entries::{Change, KeyValue};
+    use crate::replica::stored::collection::{Collection, Edit, Kind, encode_edits};
+    use crate::replica::stored::entries::{Change, Edited, KeyValue};
     use crate::replica::stored::positions::{Position, Scheme};
 
     const TAG: KeyHash = KeyHash(7);
@@ -119,7 +163,7 @@ mod tests {
         let mut rewrite = Rewrite::default();
         let mut turn = 0;
         while rewrite.group == 0 {
-            rewrite.log_piece(&mut entries, Some(&positions));
+            rewrite.log_piece(&mut entries, Some(&positions), usize::MAX);
             assert!(entries.log.len() < 2 * PIECE_BYTES);
             turn += 1;
             entries.retain(0, |entry| entry.content().key()[0] % 40 != turn);
@@ -133,12 +177,51 @@ mod tests {
     }
 
     #[test]
+    fn a_huge_list_is_rewritten_in_pieces_while_it_is_edited_and_a_crash_after_any_loses_nothing() {
+        let (mut entries, positions, mut all_files) = saved_tag();
+        let push = |entries: &mut Entries, version: u64| {
+            let edits = &encode_edits([Edit::Insert(0, Slice(&version.to_be_bytes().repeat(100)))]);
+            entries.edit(Edited { key_hash: TAG, key: b"z", edits, version, expires: None, writes: 1, copies: 1 });
+        };
+        let list = |entries: &Entries| entries.find(TAG, b"z").unwrap().whole().into_owned();
+        let content = KeyValue::new(b"z", &Collection::new(Kind::List).encode());
+        entries.replace(Change {
+            place: TAG,
+            content,
+            version: 0,
+            expires: None,
+            writes: 1,
+            copies: 1,
+            is_deleted: false,
+        });
+        entries.retain(0, |entry| entry.version() == 0);
+        let mut versions = 1..;
+        versions.by_ref().take(2_000).for_each(|version| push(&mut entries, version));
+        all_files.read_records(&entries.log.take().bytes).unwrap();
+
+        let mut new_files = reader();
+        let mut rewrite = Rewrite::default();
+        while rewrite.group == 0 {
+            rewrite.log_piece(&mut entries, Some(&positions), 1 << 20);
+            assert!(entries.log.len() < PIECE_BYTES);
+            push(&mut entries, versions.next().unwrap());
+            let records = entries.log.take().bytes;
+            new_files.read_records(&records).unwrap();
+            all_files.read_records(&records).unwrap();
+            assert!(list(&all_files.entries) == list(&entries));
+        }
+        assert_current(&new_files, &entries, &positions);
+        assert!(list(&new_files.entries) == list(&entries));
+        assert!(!entries.log.has_drafts());
+    }
+
+    #[test]
     fn after_a_gap_a_group_replaces_its_earlier_state_at_once() {
         let (mut entries, mut positions, mut files) = saved_tag();
         entries.log.abandon();
         write(&mut entries, &mut positions, 0);
         entries.log.begin(0);
-        Rewrite::default().log_piece(&mut entries, Some(&positions));
+        Rewrite::default().log_piece(&mut entries, Some(&positions), usize::MAX);
         files.read_records(&entries.log.take().bytes).unwrap();
         assert_current(&files, &entries, &positions);
     }

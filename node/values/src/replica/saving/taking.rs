@@ -161,7 +161,7 @@ impl Saving {
         stored.clock.hear(now, time);
         // The files have the earlier deadlines.
         self.is_exact = false;
-        self.rewrite = self.rewrite.map(|_| Rewrite::default());
+        self.rewrite = self.rewrite.take().map(|_| Rewrite::default());
         true
     }
 }

@@ -18,6 +18,8 @@ pub const ELEMENT_BYTES: usize = 100;
 /// The longest whole value. A block of the files has to hold it.
 pub const BYTES_MAX: usize = 2_000_000_000;
 
+const PIECE_BYTES: usize = 32 << 10;
+
 /// What a collection is. Its value begins with this number.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
 #[expect(clippy::exhaustive_enums, reason = "only the packages of Swimring use it")]
@@ -201,6 +203,14 @@ impl Collection {
         value
     }
 
+    pub(crate) fn kind(&self) -> Kind {
+        self.kind
+    }
+
+    pub(crate) fn pieces(&self) -> Pieces {
+        Pieces { collection: self.clone(), next: 0 }
+    }
+
     /// The length of the whole value.
     pub fn whole_bytes(&self) -> usize {
         1 + length_bytes(self.len()) + self.element_bytes
@@ -309,9 +319,35 @@ impl Collection {
     }
 }
 
+/// Encoded edits that make an empty collection equal to another one, as that was when they were asked for.
+#[derive(Debug)]
+pub(crate) struct Pieces {
+    collection: Collection,
+    next: usize,
+}
+
+impl Iterator for Pieces {
+    type Item = Vec<u8>;
+
+    fn next(&mut self) -> Option<Vec<u8>> {
+        let mut edits = Vec::new();
+        for element in self.collection.ordered.iter_from(self.next) {
+            let value = Slice(element.value());
+            let has_names = self.collection.kind.has_names();
+            let edit = if has_names { Edit::Put(Slice(element.name()), value) } else { Edit::Insert(self.next, value) };
+            codec::encode(&edit, &mut edits);
+            self.next += 1;
+            if edits.len() >= PIECE_BYTES {
+                break;
+            }
+        }
+        Some(edits).filter(|edits| !edits.is_empty())
+    }
+}
+
 /// How many bytes an element takes in the whole value.
 pub(crate) fn bytes_of(kind: Kind, element: &Element) -> usize {
-    let name = if !kind.has_names() { 0 } else { length_bytes(element.name().len()) };
+    let name = if kind.has_names() { length_bytes(element.name().len()) } else { 0 };
     name + length_bytes(element.value().len()) + element.bytes.len()
 }
 
@@ -372,6 +408,10 @@ mod tests {
                     let whole = original.encode();
                     assert!(copy.encode() == whole && whole.len() == original.whole_bytes());
                     copy = Collection::decode(&whole).unwrap();
+                } else if step % 200 == 100 {
+                    assert!(copy.encode() == original.encode());
+                    copy = Collection::new(kind);
+                    original.pieces().for_each(|piece| copy.apply(&piece));
                 }
             }
             assert!(original.len() > 300);

@@ -22,8 +22,9 @@ use self::eviction::Uses;
 pub(crate) use self::eviction::{EVICTED_FOR, Evictions, Victim};
 pub(crate) use self::expiry::SectionId;
 use self::group::Group;
+pub(crate) use self::journal::{JournalStep, LARGE_BYTES_MIN};
 use self::open::Cached;
-pub(crate) use self::open::{Base, Edited, Lacked};
+pub(crate) use self::open::{Assembled, Base, Edited, Lacked};
 #[doc(hidden)]
 pub use self::ranks::rank_of;
 use super::cells::Layout;
@@ -34,6 +35,7 @@ mod content;
 mod eviction;
 mod expiry;
 mod group;
+mod journal;
 mod large;
 pub(super) mod open;
 mod ranks;
@@ -98,6 +100,16 @@ pub struct Entry {
 }
 
 impl Entry {
+    pub(crate) fn of(change: Change) -> Self {
+        let Change { place: key_hash, content, version, expires, writes, copies, is_deleted } = change;
+        let expires = expires.unwrap_or(NEVER);
+        let known_at = Default::default();
+        let has_timers = entity::due(&content).is_some();
+        let used = AtomicU32::new(0);
+        let content = Content::Flat(content);
+        Self { key_hash, expires, version, writes, copies, is_deleted, has_timers, known_at, used, content }
+    }
+
     /// The key hash: where the entry lies on the ring.
     pub fn place(&self) -> KeyHash {
         self.key_hash
@@ -484,28 +496,27 @@ impl Entries {
 
     /// Stores an entry in place of what its key has, whatever the limits say.
     pub(crate) fn replace(&mut self, change: Change) {
-        let Change { place: key_hash, content, version, expires, writes, copies, is_deleted } = change;
-        let expires = expires.unwrap_or(NEVER);
-        let known_at = Default::default();
-        let has_timers = entity::due(&content).is_some();
-        let used = self.uses.tick().into();
-        let content = Content::Flat(content);
-        let entry =
-            Entry { key_hash, expires, version, writes, copies, is_deleted, has_timers, known_at, used, content };
-        let number = self.layout.group_of(key_hash);
+        self.replace_by(Entry::of(change));
+    }
+
+    /// Like [`replace`](Self::replace), for an entry whose collection may be open.
+    pub(crate) fn replace_by(&mut self, mut entry: Entry) {
+        entry.used = self.uses.tick().into();
+        let number = self.layout.group_of(entry.key_hash);
         let key = entry.content.key();
         let Some(at) = self.groups[number].position(self.hasher.hash_one(key), key) else { return self.add(entry) };
+        self.log.replace(Some(&self.groups[number].entries[at]), &mut entry);
         self.count(&entry, 1);
-        self.log.put(&entry);
         let replaced = std::mem::replace(&mut self.groups[number].entries[at], entry);
         self.count(&replaced, -1);
+        self.cached.restore_key(number, &self.hasher, &self.groups[number].entries[at]);
         self.note_change(number, at);
     }
 
-    fn add(&mut self, entry: Entry) {
+    fn add(&mut self, mut entry: Entry) {
         self.trim_cache(entry.key_hash, entry.content.key());
         self.count(&entry, 1);
-        self.log.put(&entry);
+        self.log.replace(None, &mut entry);
         let number = self.layout.group_of(entry.key_hash);
         let due = self.groups[number].next_expiry;
         self.groups[number].push(entry, &self.hasher);

@@ -8,6 +8,8 @@ use swimring_membership::Instant;
 use swimring_membership::codec::{self, Slice};
 use swimring_ring::KeyHash;
 
+pub(crate) use self::drafts::Draft;
+use self::drafts::Generation;
 use super::GROUPS_LOG2;
 use super::collection::Kind;
 use super::encoding::{Item, encode};
@@ -15,6 +17,8 @@ use super::entries::Entry;
 use super::entries::open::Base;
 use super::past::History;
 use super::positions::PositionNote;
+
+mod drafts;
 
 /// A block ends after so many bytes. Damage costs a whole block.
 const BLOCK_BYTES: usize = 16 << 10;
@@ -39,6 +43,23 @@ pub(crate) enum Record<'a> {
     /// The node no longer has the key at this key hash.
     Remove(u64, #[serde(borrow)] Slice<'a>),
     Checkpoint(Checkpoint),
+    /// [Drafts](drafts) are only for collections that 0.1.4 cannot hold, because it refuses files with these records.
+    BeginDraft {
+        number: u64,
+        kind: u8,
+    },
+    ExtendDraft {
+        number: u64,
+        #[serde(borrow)]
+        edits: Slice<'a>,
+    },
+    /// The value of the item is the edits since the draft.
+    FinishDraft {
+        number: u64,
+        draft_bytes: usize,
+        #[serde(borrow)]
+        item: Item<'a>,
+    },
 }
 
 /// What the node knew when it wrote the records before.
@@ -90,6 +111,8 @@ pub(crate) struct Log {
     /// The entries that have moved to other nodes, and whose removal is not logged yet: the latest, and earlier ones.
     moved: Vec<Entry>,
     moved_earlier: Moved,
+    generation: Generation,
+    last_draft: u64,
 }
 
 /// Encoded records, and where blocks end in them.
@@ -102,6 +125,7 @@ pub(crate) struct Records {
 impl Log {
     pub(crate) fn begin(&mut self, clock_offset_ms: u64) {
         self.clock_offset_ms = Some(clock_offset_ms);
+        self.generation = Generation::default();
     }
 
     pub(crate) fn abandon(&mut self) {
@@ -134,6 +158,23 @@ impl Log {
             self.deferred.push_back((entry.place(), entry.content().key().into()));
         } else {
             self.push(entry.place(), &Record::Put(item(entry, &entry.whole(), offset)));
+        }
+    }
+
+    /// Like [`put`](Self::put), but of a large collection only what the files lack. `held`: the entry that it replaces.
+    pub(super) fn replace(&mut self, held: Option<&Entry>, entry: &mut Entry) {
+        if !self.is_on() {
+            return;
+        }
+        if let Some(draft) = entry.take_draft() {
+            self.finish_draft(&draft, entry);
+        } else if entry.collection().is_some()
+            && let Some(base) = held.and_then(Entry::base)
+            && let Some(edits) = entry.edits_since(base)
+        {
+            self.edit(entry, base, &edits);
+        } else {
+            self.put(entry);
         }
     }
 

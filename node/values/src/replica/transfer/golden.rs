@@ -3,10 +3,12 @@
 use swimring_membership::codec::Slice;
 
 use super::manifest::{Manifest, Scope, Unit};
-use super::message::{Change, Listing, Piece, PieceRequest, PrefillState, Request};
+use super::message::{Change, Listing, Piece, PieceRequest, PrefillState, Request, Shipped};
 use super::tests::Store;
 use crate::golden::assert_golden;
 use crate::replica::stored::arcs::Arcs;
+use crate::replica::stored::encoding::Item;
+use crate::replica::stored::entries::Base;
 
 const SCOPE: &[u8] = &[2, 3, 0, 1, 4, 5, 6];
 pub(in crate::replica) const MANIFEST: &[u8] = &[2, 3, 0, 1, 4, 5, 6, 2, 0, 7, 8, 1, 9, 10, 11, 12];
@@ -19,14 +21,30 @@ pub(in crate::replica) fn manifest() -> Manifest {
 #[test]
 fn requests_and_answers_keep_their_bytes() {
     let wanted = vec![(manifest().scope, [Unit::Bucket(7)].into())];
-    let request = Request::Piece(PieceRequest { pull: 20, number: 21, bytes_max: 22, wanted });
-    assert_golden(request, &[&[0, 20, 21, 22, 1], SCOPE, &[1, 0, 7]].concat());
+    let request = Request::Piece(PieceRequest {
+        pull: 20,
+        number: 21,
+        bytes_max: 22,
+        wanted,
+        outdated: [(8, Base(9, 10))].into(),
+    });
+    assert_golden(request, &[&[0, 20, 21, 22, 1], SCOPE, &[1, 0, 7, 1, 8, 9, 10]].concat());
     let change = Change::ReceiverJoins { weight: 2, zone: Some("z".into()) };
     assert_golden(Request::List { change, first_group: 3 }, &[1, 0, 2, 1, 1, b'z', 3]);
     assert_golden(Change::SourceLeaves, &[1]);
     assert_eq!(Request::Prefill.encode(), [65, 2]);
 
     assert_golden(Piece { time: 2, clock_ms: 3, is_last: true, bytes: Slice(&[4]) }, &[2, 3, 1, 1, 4]);
+    let bytes = Slice(&[9]);
+    let head =
+        Item { place: 2, version: 3, writes: 4, copies: 1, is_deleted: false, ttl_ms: None, key: bytes, value: bytes };
+    assert_golden(Shipped::Whole(head), &[0, 2, 3, 4, 1, 0, 0, 1, 9, 1, 9]);
+    let begin = Shipped::Begin { head, whole_bytes: 5, from: Some(Base(6, 7)) };
+    assert_golden(begin, &[1, 2, 3, 4, 1, 0, 0, 1, 9, 1, 9, 5, 1, 6, 7]);
+    assert_golden(
+        [Shipped::Elements(bytes), Shipped::Edits(Base(6, 7), bytes), Shipped::End],
+        &[2, 1, 9, 3, 6, 7, 1, 9, 4],
+    );
     let listing = Listing { time: 20, manifests: vec![manifest()], next_group: Some(21) };
     assert_golden(listing, &[&[20, 1], MANIFEST, &[1, 21]].concat());
     assert_golden([PrefillState::Reached { group: 2 }, PrefillState::Done], &[0, 2, 1]);

@@ -9,7 +9,7 @@ use siphasher::sip::SipHasher13;
 use super::{Staging, Transfers};
 use crate::replica::stored::arcs::Arcs;
 use crate::replica::stored::encoding::bytes_of;
-use crate::replica::stored::entries::Entry;
+use crate::replica::stored::entries::{Base, Entry, LARGE_BYTES_MIN};
 use crate::replica::stored::{Stored, VersionRef, entity};
 
 /// About how many bytes of small entries share a fingerprint. A manifest then has a hundredth of their size.
@@ -62,12 +62,16 @@ pub(crate) struct Comparison {
     /// The entries of the equal units, stored or staged.
     pub(crate) matched: Vec<Named>,
     pub(crate) lacked: BTreeSet<Unit>,
+    pub(super) outdated: Outdated,
     /// An estimate.
     pub(crate) lacked_bytes: usize,
 }
 
+/// The versions that a receiver has of large values, by the hashes of their keys.
+pub(super) type Outdated = BTreeMap<u64, Base>;
+
 /// The same at all stores and in all releases.
-fn hash_of_key(entry: &Entry) -> u64 {
+pub(super) fn hash_of_key(entry: &Entry) -> u64 {
     SipHasher13::new().hash(entry.content().key())
 }
 
@@ -178,13 +182,19 @@ impl Manifest {
             differences.add(*unit, sum.wrapping_neg());
         }
         let mut held = Vec::new();
+        let mut large = Vec::new();
         for entry in staging.over_stored(stored, scope) {
             let unit = scope.unit_of(entry);
             differences.add(unit, fingerprint(entry));
             held.push((unit, Named::of(stored, entry), bytes_of(entry)));
+            if entry.whole_bytes() >= LARGE_BYTES_MIN {
+                large.push((unit, entry));
+            }
         }
+        large.retain(|(unit, _)| *differences.of(*unit) != 0);
         held.retain(|(unit, ..)| *differences.of(*unit) == 0);
         Comparison {
+            outdated: large.iter().filter_map(|(_, entry)| Some((hash_of_key(entry), entry.base()?))).collect(),
             lacked: self.units.keys().copied().filter(|unit| *differences.of(*unit) != 0).collect(),
             lacked_bytes: self.bytes.saturating_sub(held.iter().map(|(.., bytes)| bytes).sum()),
             matched: held.into_iter().map(|(_, named, _)| named).collect(),

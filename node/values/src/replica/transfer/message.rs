@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 use swimring_membership::codec::Slice;
 
-use super::manifest::{Manifest, Scope, Unit};
-use crate::replica::stored::encoding::{decode, encode};
+use super::manifest::{Manifest, Outdated, Scope, Unit};
+use crate::replica::stored::encoding::{Item, decode, encode};
+use crate::replica::stored::entries::Base;
 
 /// The first byte of a [`Request`].
 const TRANSFER: u8 = 65;
@@ -39,6 +40,7 @@ pub(super) struct PieceRequest {
     pub(super) bytes_max: usize,
     /// Only for the first piece.
     pub(super) wanted: Vec<(Scope, BTreeSet<Unit>)>,
+    pub(super) outdated: Outdated,
 }
 
 #[derive(PartialEq, Debug, Serialize, Deserialize)]
@@ -48,9 +50,24 @@ pub(super) struct Piece<'a> {
     /// The sender's own clock, by which the `ttl_ms` of each item is a deadline.
     pub(super) clock_ms: u64,
     pub(super) is_last: bool,
-    /// Encoded items. One may continue in the next piece.
+    /// Encoded [`Shipped`] parts. One may continue in the next piece.
     #[serde(borrow)]
     pub(super) bytes: Slice<'a>,
+}
+
+#[derive(PartialEq, Debug, Serialize, Deserialize)]
+pub(super) enum Shipped<'a> {
+    Whole(#[serde(borrow)] Item<'a>),
+    /// A large collection follows: its edits `from` a version, or else its elements. The value of `head` is its kind.
+    Begin {
+        #[serde(borrow)]
+        head: Item<'a>,
+        whole_bytes: usize,
+        from: Option<Base>,
+    },
+    Elements(#[serde(borrow)] Slice<'a>),
+    Edits(Base, #[serde(borrow)] Slice<'a>),
+    End,
 }
 
 #[derive(PartialEq, Debug, Serialize, Deserialize)]
@@ -82,6 +99,9 @@ impl Request {
 pub(crate) fn check_decoders(input: &[u8]) {
     if let Some(request) = Request::decode(input) {
         assert_eq!(Request::decode(&request.encode()), Some(request));
+    }
+    if let Ok(shipped) = decode::<Shipped<'_>>(input) {
+        assert_eq!(decode(&encode(&shipped)), Ok(shipped));
     }
     if let Ok(listing) = decode::<Listing>(input) {
         assert_eq!(decode(&encode(&listing)), Ok(listing));

@@ -8,10 +8,12 @@ use std::time::Duration;
 use swimring_membership::{Instance, Instant, codec};
 
 use super::Transfers;
-use super::manifest::{Comparison, Manifest, Named, Scope, Unit};
-use super::message::{Piece, PieceRequest};
+use super::collections::Arriving;
+use super::manifest::{Comparison, Manifest, Named, Outdated, Scope, Unit};
+use super::message::{Piece, PieceRequest, Shipped};
 use crate::replica::stored::Stored;
 use crate::replica::stored::encoding::Item;
+use crate::replica::stored::entries::Entry;
 use crate::replica::stored::requests::held_up_for;
 use crate::replica::stored::view::ClusterView;
 
@@ -55,6 +57,7 @@ struct Want {
     scope: Scope,
     checksum: u64,
     lacked: BTreeSet<Unit>,
+    outdated: Outdated,
     lacked_bytes: usize,
     entries: Vec<Named>,
 }
@@ -68,8 +71,9 @@ pub(super) struct Pull {
     next_piece: u32,
     piece_bytes: usize,
     asked_at: Instant,
-    /// The beginning of an item.
+    /// The beginning of a part.
     partial: Vec<u8>,
+    collection: Option<Box<Arriving>>,
 }
 
 #[derive(Debug)]
@@ -111,14 +115,22 @@ impl Transfers {
             self.pulls.arrivals.push_back(Arrival::failure(id));
             return id;
         }
-        let Comparison { matched, lacked, lacked_bytes } = self.compare(now, stored, &manifest);
+        let Comparison { matched, lacked, outdated, lacked_bytes } = self.compare(now, stored, &manifest);
         if lacked.is_empty() {
             self.pulls.arrivals.push_back(Arrival { want: id, entries: Some(matched), is_exact: true });
             return id;
         }
         let Manifest { scope, checksum, .. } = manifest;
         let source = self.pulls.sources.entry(from).or_insert_with(Source::new);
-        source.queue(priority).push_back(Want { id, scope, checksum, lacked, lacked_bytes, entries: matched });
+        source.queue(priority).push_back(Want {
+            id,
+            scope,
+            checksum,
+            lacked,
+            outdated,
+            lacked_bytes,
+            entries: matched,
+        });
         id
     }
 
@@ -188,7 +200,7 @@ impl Transfers {
         staged
     }
 
-    /// `None` if the piece is malformed.
+    /// `None` if the piece is malformed, or has edits for a version that is gone.
     fn stage<W>(
         &mut self,
         now: Instant,
@@ -202,19 +214,37 @@ impl Transfers {
         pull.partial.extend_from_slice(piece.bytes.0);
         let mut rest = &pull.partial[..];
         let mut staged = Vec::new();
-        while let Ok((item, after)) = codec::decode_huge_prefix::<Item<'_>>(rest) {
-            rest = after;
-            if item.key.0.len() > u16::MAX.into() {
-                return None;
-            }
-            let Some(want) = pull.wants.get_mut(&stored.group(item.key_hash())) else { continue };
+        let change_of = |stored: &Stored<W>, item: Item<'_>| {
             let expires = item.ttl_ms.map(|deadline| now + Duration::from_millis(deadline).saturating_sub(clock));
-            let named = self.staging.put(stored, stored.change_of(&item, expires));
-            want.entries.push(named);
-            staged.push(named);
+            (item.key.0.len() <= u16::MAX.into()).then(|| stored.change_of(&item, expires))
+        };
+        while let Ok((shipped, after)) = codec::decode_huge_prefix(rest) {
+            rest = after;
+            let mut complete = None;
+            match shipped {
+                Shipped::Whole(item) => complete = Some(Entry::of(change_of(stored, item)?)),
+                Shipped::Begin { head, whole_bytes, from } => {
+                    let head = change_of(stored, head)?;
+                    pull.collection = Some(Box::new(match from {
+                        Some(earlier) => Arriving::from_earlier(stored, &self.staging, earlier, head, whole_bytes)?,
+                        None => Arriving::from_nothing(stored, head, whole_bytes)?,
+                    }));
+                }
+                Shipped::Elements(edits) => pull.collection.as_mut()?.add_elements(stored, edits.0),
+                Shipped::Edits(base, edits) => pull.collection.as_mut()?.edit(base, edits.0),
+                Shipped::End => complete = Some(pull.collection.take()?.finish()?),
+            }
+            if let Some(entry) = complete
+                && let Some(want) = pull.wants.get_mut(&stored.group(entry.place()))
+            {
+                let named = self.staging.put(stored, entry);
+                want.entries.push(named);
+                staged.push(named);
+            }
         }
         pull.partial.drain(..pull.partial.len() - rest.len());
-        (!piece.is_last || pull.partial.is_empty()).then_some(staged)
+        let is_complete = pull.partial.is_empty() && pull.collection.is_none();
+        (!piece.is_last || is_complete).then_some(staged)
     }
 }
 
@@ -329,7 +359,16 @@ impl Source {
             }
             wants.insert(want.scope.group, want);
         }
-        Some(Pull { id, wants, priority, next_piece: 0, piece_bytes, asked_at: Instant::ORIGIN, partial: Vec::new() })
+        Some(Pull {
+            id,
+            wants,
+            priority,
+            next_piece: 0,
+            piece_bytes,
+            asked_at: Instant::ORIGIN,
+            partial: Vec::new(),
+            collection: None,
+        })
     }
 
     fn note_round_trip(&mut self, took: Duration) {
@@ -346,6 +385,7 @@ impl Pull {
         self.next_piece += 1;
         let unasked = self.wants.values_mut().filter(|_| number == 0);
         let wanted = unasked.map(|want| (want.scope.clone(), std::mem::take(&mut want.lacked))).collect();
-        PieceRequest { pull: self.id, number, bytes_max: self.piece_bytes, wanted }
+        let outdated = self.wants.values_mut().flat_map(|want| std::mem::take(&mut want.outdated)).collect();
+        PieceRequest { pull: self.id, number, bytes_max: self.piece_bytes, wanted, outdated }
     }
 }

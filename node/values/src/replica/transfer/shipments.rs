@@ -7,8 +7,9 @@ use swimring_membership::codec::{self, Slice};
 use swimring_membership::{Instance, Instant};
 
 use super::Transfers;
-use super::manifest::{Named, Scope, Unit};
-use super::message::{Piece, PieceRequest};
+use super::collections::Departing;
+use super::manifest::{Named, Outdated, Scope, Unit, hash_of_key};
+use super::message::{Piece, PieceRequest, Shipped};
 use super::pulls::PIECE_BYTES_MAX;
 use crate::replica::stored::encoding::{Item, encode_long};
 use crate::replica::stored::{Stored, VersionRef};
@@ -25,7 +26,9 @@ pub(super) struct Shipments {
 #[derive(Debug, Default)]
 struct Shipment {
     unread: VecDeque<VersionRef>,
-    /// Encoded items, and how many of their bytes are sent.
+    outdated: Outdated,
+    collection: Option<Departing>,
+    /// Encoded parts, and how many of their bytes are sent.
     encoded: Vec<u8>,
     sent_bytes: usize,
     next_piece: u32,
@@ -51,14 +54,16 @@ impl Shipments {
     ) -> Option<Vec<u8>> {
         let mut shipment = match self.open.remove(&(to, request.pull)) {
             Some(shipment) if shipment.next_piece == request.number => shipment,
-            None if request.number == 0 => self.begin(stored, &request.wanted)?,
+            None if request.number == 0 => {
+                Shipment { outdated: request.outdated, ..self.begin(stored, &request.wanted)? }
+            }
             _ => return None,
         };
         let bytes_max = request.bytes_max.min(PIECE_BYTES_MAX);
         shipment.read(stored, bytes_max);
         let unsent = &shipment.encoded[shipment.sent_bytes..];
         let bytes = &unsent[..unsent.len().min(bytes_max)];
-        let is_last = bytes.len() == unsent.len() && shipment.unread.is_empty();
+        let is_last = bytes.len() == unsent.len() && shipment.unread.is_empty() && shipment.collection.is_none();
         let piece = Piece { time: stored.time(now), clock_ms: now.as_millis(), is_last, bytes: Slice(bytes) };
         let answer = encode_long(&piece, 0, bytes.len());
         stored.note_moved(bytes.len());
@@ -91,12 +96,18 @@ impl Shipments {
 impl Shipment {
     /// Encodes entries until so many bytes are unsent.
     fn read<W>(&mut self, stored: &Stored<W>, bytes: usize) {
-        while self.encoded.len() - self.sent_bytes < bytes
-            && let Some(VersionRef { group, key, .. }) = self.unread.pop_front()
-        {
+        while self.encoded.len() - self.sent_bytes < bytes {
             self.encoded.drain(..std::mem::take(&mut self.sent_bytes));
-            if let Some(entry) = stored.entries.get_by_number(group.into(), key) {
-                codec::encode(&Item::with_deadline(entry, &entry.whole()), &mut self.encoded);
+            if let Some(collection) = self.collection.take() {
+                self.collection = collection.advance(&mut self.encoded);
+                continue;
+            }
+            let Some(VersionRef { group, key, .. }) = self.unread.pop_front() else { return };
+            let Some(entry) = stored.entries.get_by_number(group.into(), key) else { continue };
+            let theirs = entry.collection().and_then(|_| self.outdated.remove(&hash_of_key(entry)));
+            self.collection = Departing::begin(entry, theirs, &mut self.encoded);
+            if self.collection.is_none() {
+                codec::encode(&Shipped::Whole(Item::with_deadline(entry, &entry.whole())), &mut self.encoded);
             }
         }
     }

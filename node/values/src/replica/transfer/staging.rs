@@ -1,7 +1,9 @@
 //! The entries that a store has pulled, and that its mode has not taken yet. They are neither served nor saved.
 
+use swimring_ring::KeyHash;
+
 use super::manifest::{Named, Scope, fingerprint};
-use crate::replica::stored::entries::{Change, Entries, Entry, Room};
+use crate::replica::stored::entries::{Entries, Entry, Room};
 use crate::replica::stored::{StoreConfig, Stored, VersionRef};
 
 /// Its keys have the same numbers as in the store.
@@ -9,14 +11,12 @@ use crate::replica::stored::{StoreConfig, Stored, VersionRef};
 pub(crate) struct Staging(Option<Box<Entries>>);
 
 impl Staging {
-    pub(super) fn put<W>(&mut self, stored: &Stored<W>, change: Change) -> Named {
+    pub(super) fn put<W>(&mut self, stored: &Stored<W>, entry: Entry) -> Named {
         let StoreConfig { layout, limits, seed, .. } = stored.config;
         let staged = self.0.get_or_insert_with(|| Box::new(Entries::new(layout, limits, seed)));
-        let group = stored.group(change.place);
-        let key = staged.key_number(change.content.key());
-        let named =
-            Named { version: VersionRef { group, key, version: change.version }, is_deleted: change.is_deleted };
-        staged.replace(change);
+        let named = Named::of(stored, &entry);
+        let VersionRef { group, key, .. } = named.version;
+        staged.replace_by(entry);
         // Most entries of a bucket that differs are unchanged, and need not be saved again.
         if let Some(held) = stored.entries.get_by_number(group.into(), key)
             && self.get(named.version).map(fingerprint) == Some(fingerprint(held))
@@ -26,12 +26,16 @@ impl Staging {
         named
     }
 
+    pub(super) fn find(&self, key_hash: KeyHash, key: &[u8]) -> Option<&Entry> {
+        self.0.as_ref()?.find(key_hash, key)
+    }
+
     /// Whichever version of this key is staged.
     pub(crate) fn get(&self, of: VersionRef) -> Option<&Entry> {
         self.0.as_ref()?.get_by_number(of.group.into(), of.key)
     }
 
-    pub(crate) fn take(&mut self, of: VersionRef) -> Option<Change> {
+    pub(crate) fn take(&mut self, of: VersionRef) -> Option<Entry> {
         self.0.as_mut()?.take_by_number(of.group.into(), of.key)
     }
 

@@ -6,15 +6,17 @@
 //! so reads never fill a store. Until then the collection is *cached*, and may become a value again.
 
 use std::borrow::Cow;
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::hash::BuildHasher;
 
 use swimring_membership::Instant;
 use swimring_ring::KeyHash;
 
 use super::content::Content;
+use super::journal::{Journal, JournalStep};
 use super::{Change, Entries, Entry, KeyValue, NEVER, PeerId};
 use crate::replica::stored::collection::{Collection, ELEMENT_BYTES, growth};
+use crate::replica::stored::log::Draft;
 
 /// A collection with more elements or bytes is kept open. Up to here, decoding it takes less time than a call.
 const FLAT_ELEMENTS_MAX: usize = 32;
@@ -38,11 +40,35 @@ pub(super) struct Open {
     collection: Collection,
     followers: Vec<(PeerId, Lacked)>,
     is_cached: bool,
+    journal: Journal,
+    /// Only until the entry is stored.
+    draft: Option<Box<Draft>>,
+}
+
+/// A collection that is put together from pieces.
+#[derive(Debug)]
+pub(crate) struct Assembled {
+    pub(crate) collection: Collection,
+    pub(crate) journal: Journal,
+    /// What the files have of it.
+    pub(crate) draft: Option<Draft>,
+}
+
+impl Assembled {
+    pub(crate) fn of(collection: Collection) -> Self {
+        Self { collection, journal: Journal::default(), draft: None }
+    }
+
+    /// The value of `head` does not count.
+    pub(crate) fn into_entry(self, head: Change) -> Entry {
+        Entry { content: Content::Open(Open::new(head.content.key(), self)), ..Entry::of(head) }
+    }
 }
 
 impl Open {
-    fn new(key: &[u8], kind: &[u8], collection: Collection) -> Box<Self> {
-        Box::new(Self { head: KeyValue::new(key, &kind[..1]), collection, followers: Vec::new(), is_cached: true })
+    fn new(key: &[u8], Assembled { collection, journal, draft }: Assembled) -> Box<Self> {
+        let head = KeyValue::new(key, &[collection.kind() as u8]);
+        Box::new(Self { head, collection, followers: Vec::new(), is_cached: true, journal, draft: draft.map(Box::new) })
     }
 
     /// What it counts towards the limit of bytes.
@@ -65,6 +91,13 @@ impl Open {
 }
 
 impl Cached {
+    /// Taking away a replaced entry has also removed the key of its successor.
+    pub(super) fn restore_key(&mut self, group: usize, hasher: &impl BuildHasher, successor: &Entry) {
+        if successor.cached_bytes().is_some() {
+            self.keys.insert((group, hasher.hash_one(successor.content.key())));
+        }
+    }
+
     /// Adds an entry of a group, or takes it away, if it is a cached collection.
     pub(super) fn count(&mut self, group: usize, hasher: &impl BuildHasher, entry: &Entry, by: isize) {
         let Some(bytes) = entry.cached_bytes() else { return };
@@ -123,6 +156,28 @@ impl Entry {
         (!self.is_deleted).then(|| Base(self.version, self.whole_bytes()))
     }
 
+    /// What has made this version of an open collection from an earlier one, if that is known.
+    pub(crate) fn journal_since(&self, earlier: Base) -> Option<VecDeque<JournalStep>> {
+        let journal = &self.open()?.journal;
+        if self.base() == Some(earlier) { Some(VecDeque::new()) } else { journal.since(earlier) }
+    }
+
+    /// Like [`journal_since`](Self::journal_since), in one piece.
+    pub(crate) fn edits_since(&self, earlier: Base) -> Option<Vec<u8>> {
+        Some(Vec::from_iter(self.journal_since(earlier)?.into_iter().map(|(_, edits)| edits)).concat())
+    }
+
+    pub(crate) fn to_assembled(&self) -> Option<Assembled> {
+        let Some(Open { collection, journal, draft, .. }) = self.open() else {
+            return Collection::decode(self.content.value()).map(Assembled::of);
+        };
+        Some(Assembled { collection: collection.clone(), journal: journal.clone(), draft: draft.as_deref().cloned() })
+    }
+
+    pub(crate) fn take_draft(&mut self) -> Option<Box<Draft>> {
+        if let Content::Open(open) = &mut self.content { open.draft.take() } else { None }
+    }
+
     /// The edits that bring a process up to date, if they are known.
     #[doc(hidden)]
     pub fn lacked_by(&self, peer: PeerId) -> Option<&Lacked> {
@@ -176,7 +231,7 @@ impl Entries {
     fn keep_open(&mut self, group: usize, at: usize, collection: Collection) {
         let entry = &mut self.groups[group].entries[at];
         let before = entry.bytes();
-        entry.content = Content::Open(Open::new(entry.content.key(), entry.content.value(), collection));
+        entry.content = Content::Open(Open::new(entry.content.key(), Assembled::of(collection)));
         self.bytes = self.bytes - before + entry.bytes();
         self.cached.count(group, &self.hasher, entry, 1);
     }
@@ -228,6 +283,7 @@ impl Entries {
             open.follow(peer, entry.version);
         }
         open.collection.apply(edited.edits);
+        open.journal.push(base, edited.edits);
         // A process that lacks much gets the whole value.
         let bytes_max = (open.collection.whole_bytes() / 2).max(FLAT_BYTES_MAX);
         open.followers.retain(|(_, lacked)| lacked.edits.len() + edited.edits.len() <= bytes_max);

@@ -9,6 +9,7 @@ use swimring_ring::KeyHash;
 use super::group::Group;
 use super::{Change, Entries, Entry};
 use crate::replica::stored::encoding::bytes_of;
+use crate::replica::stored::log::Draft;
 
 impl Entries {
     /// Adds the entries of a group to the log, by their key hashes.
@@ -30,10 +31,18 @@ impl Entries {
         start..end
     }
 
-    /// Adds the entries at these positions of a group to the log.
-    pub(crate) fn log_piece(&mut self, group: usize, positions: Range<usize>) {
-        for entry in &self.groups[group].entries[positions] {
+    /// Adds the entries at these positions of a group to the log, unless they are left out.
+    pub(crate) fn log_piece(&mut self, group: usize, positions: Range<usize>, is_left_out: impl Fn(&Entry) -> bool) {
+        for entry in self.groups[group].entries[positions].iter().filter(|entry| !is_left_out(entry)) {
             self.log.put(entry);
+        }
+    }
+
+    /// Logs what the key with this number has by now.
+    pub(crate) fn finish_draft(&mut self, group: usize, number: u64, draft: &Draft) {
+        let group = &self.groups[group];
+        if let Some(at) = group.position_of(number, &self.hasher) {
+            self.log.finish_draft(draft, &group.entries[at]);
         }
     }
 

@@ -6,7 +6,7 @@ use super::content::Content;
 use super::{Change, Entries, Entry, KeyValue};
 
 impl Entry {
-    pub(super) fn into_change(self) -> Change {
+    pub(crate) fn into_change(self) -> Change {
         let expires = self.expires();
         let Self { key_hash, version, writes, copies, is_deleted, .. } = self;
         let content = match self.content {
@@ -19,14 +19,14 @@ impl Entry {
 
 impl Entries {
     /// Only for a table that is not saved.
-    pub(crate) fn take_by_number(&mut self, group: usize, number: u64) -> Option<Change> {
+    pub(crate) fn take_by_number(&mut self, group: usize, number: u64) -> Option<Entry> {
         let held = &mut self.groups[group];
         let taken = held.remove(held.position_of(number, &self.hasher)?, &self.hasher);
         if held.entries.is_empty() {
             held.shrink(&self.hasher);
         }
         self.count(&taken, -1);
-        Some(taken.into_change())
+        Some(taken)
     }
 
     /// Removes the candidates in a group, unless the numbers of their keys stay. Logs that even at a node without keys.
