@@ -22,7 +22,15 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from statistics import median
 
-from cluster import Cluster, Redis, argument_parser, cpu_seconds, peak_resident_mib, require, run_benchmark
+from cluster import (
+    Cluster,
+    Redis,
+    argument_parser,
+    cpu_seconds,
+    peak_resident_mib,
+    require,
+    run_benchmark,
+)
 from redis_client import Client, ErrorReply, Load, encode
 
 NAMES = ["a", "b", "c"]

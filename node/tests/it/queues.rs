@@ -14,7 +14,7 @@ fn cluster_with_majority(testbed: &Testbed) -> [Node; 3] {
 
 fn wait_for_blocked(node: &Node, clients: usize) {
     wait_until("the clients are blocked", || {
-        talk(node, "INFO clients").contains(&format!("blocked_clients:{clients} "))
+        talk(node, "INFO clients").split(' ').any(|line| line == format!("blocked_clients:{clients}"))
     });
 }
 

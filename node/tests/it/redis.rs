@@ -192,7 +192,7 @@ fn a_transaction_does_not_run_after_a_watched_key_has_changed() {
         "a refused DISCARD changes nothing"
     );
     assert!(talk(&a, "WATCH n\nMULTI\nINCR m\nEXEC").contains("-CROSSSLOT"));
-    assert!(talk(&a, "MULTI\nBLPOP q 0\nINCR n\nEXEC").contains("-EXECABORT"));
+    assert!(talk(&a, "MULTI\nXACK q group 1\nINCR n\nEXEC").contains("-EXECABORT"));
     assert_eq!(talk(&a, "GET n"), "$1 3");
 }
 
@@ -234,7 +234,7 @@ fn a_script_sends_its_messages_and_selects_a_database() {
     }
     let script = "redis.call('set', KEYS[1], 0) redis.call('select', 3) return redis.call('set', KEYS[1], 3)";
     assert_eq!(talk(&a, &format!("EVAL \"{script}\" 1 k\nGET k\nSELECT 3\nGET k")), "+OK $1 0 +OK $1 3");
-    let script = "redis.call('set', KEYS[1], 1) return redis.call('xadd', KEYS[1], '*', 'f', 1)";
+    let script = "redis.call('set', KEYS[1], 1) return redis.call('xack', KEYS[1], 'group', 1)";
     assert_eq!(
         talk(&a, &format!("EVAL \"{script}\" 1 k\nGET k")),
         "-ERR Unknown Redis command called from script $1 0",

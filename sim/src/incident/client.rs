@@ -3,13 +3,16 @@
 //! Most values list the writes that they consist of, and an update returns the value that it has found. So each answer
 //! shows what it was built on, and which writes it has missed.
 
+use std::pin::pin;
+use std::time::Duration;
+
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use swimring::proto::redis::reply::Reply;
 use swimring::test_kit::driven::values::redis_client;
 use swimring::{CallRequest, Map, MapError, Swimring};
 use swimring_membership::codec::{self, Slice};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::application::{BOOK, MAP, ORDER, copies, inbox_of};
 use super::history::{Found, Outcome, mark, marks_in};
@@ -176,18 +179,32 @@ impl Request {
         let client = redis_client(&self.node);
         let [taken, waiting] = ["taken", "waiting"].map(|list| format!("{{{}}}{list}", self.key));
         let [read_taken, read_waiting] = [&taken, &waiting].map(|list| ["LRANGE", list, "0", "-1"]);
-        let replies = if self.verb == Verb::Read {
-            client.pipeline(&[&read_taken, &read_waiting]).await
-        } else {
-            let push: [&[&str]; 3] = [&read_taken, &read_waiting, &["RPUSH", &waiting, &mark(self.number)]];
-            let take = [&waiting, &taken, "LEFT", "RIGHT", "0"];
-            let (job, replies) = tokio::join!(client.blocking("BLMOVE", &take), client.pipeline(&push));
-            // The push may have run even if the worker was refused.
-            text_of(job).map_err(|_| Outcome::Unknown)?;
-            replies
+        let found = |lists: &[String]| Answer::Found(writes(&lists[..2].concat()));
+        if self.verb == Verb::Read {
+            return Ok(found(&self.pipeline(&[&read_taken, &read_waiting]).await?));
+        }
+
+        let take = [&waiting, &taken, "LEFT", "RIGHT", "0"];
+        let mut worker = pin!(client.blocking("BLMOVE", &take));
+        let push: [&[&str]; 3] = [&read_taken, &read_waiting, &["RPUSH", &waiting, &mark(self.number)]];
+        let mut push = pin!(self.pipeline(&push));
+        let lists = tokio::select! {
+            biased;
+            _ = &mut worker => return Ok(found(&push.await?)),
+            lists = &mut push => lists?,
         };
-        let texts = replies.into_iter().map(text_of).collect::<Result<Vec<_>, _>>()?;
-        Ok(Answer::Found(writes(&texts[..2].concat())))
+        // The operation misses its deadline if the worker sleeps beside a job. Another worker may have taken that.
+        while timeout(Duration::from_secs(1), &mut worker).await.is_err() {
+            if self.pipeline(&[&["LLEN", &waiting]]).await.is_ok_and(|length| length == ["0"]) {
+                break;
+            }
+        }
+        Ok(found(&lists))
+    }
+
+    /// Unlike [`redis`](Self::redis), this is repeated through a failover.
+    async fn pipeline(&self, commands: &[&[&str]]) -> Result<Vec<String>, Outcome> {
+        redis_client(&self.node).pipeline(commands).await.into_iter().map(text_of).collect()
     }
 
     async fn on_lock(&self) -> Result<Answer, Outcome> {

@@ -40,6 +40,8 @@ enum Action {
     Move { destination: Bytes, sides: [Bytes; 2] },
     /// For each key, the id after which it is read. `None`: only entries that are added from now on.
     Read { after: Vec<Option<StreamId>>, count: i64 },
+    /// `XREAD` with a wrong id for the last key. Redis checks the types of the keys first.
+    Fail(Reply),
 }
 
 #[derive(Debug)]
@@ -135,13 +137,19 @@ impl Blocking {
         }
         let (keys, ids) = streams.split_at(streams.len() / 2);
         let parse = |id: &Bytes| (id != "$").then(|| StreamId::parse(id, 0)).transpose();
-        let after = ids.iter().map(parse).collect::<Result<_, _>>()?;
+        let mut after = Vec::new();
+        for id in ids {
+            match parse(id) {
+                Ok(id) => after.push(id),
+                Err(error) => return Ok(Self { keys: keys[..=after.len()].into(), wait, action: Action::Fail(error) }),
+            }
+        }
         Ok(Self { keys: keys.into(), wait, action: Action::Read { after, count } })
     }
 
     /// Whether it reads all its keys, instead of taking from the first one that has something.
     pub(crate) fn is_read(&self) -> bool {
-        matches!(self.action, Action::Read { .. })
+        matches!(self.action, Action::Read { .. } | Action::Fail(_))
     }
 
     /// The command that tries the key at this position.
@@ -150,6 +158,7 @@ impl Blocking {
         match &self.action {
             Action::Pop { name, count } => [Bytes::from(*name), key].into_iter().chain(count.clone()).collect(),
             Action::Move { destination, sides } => [&["LMOVE".into(), key, destination.clone()], &sides[..]].concat(),
+            Action::Fail(_) => vec!["XLEN".into(), key],
             Action::Read { after, count } => match after[at].and_then(StreamId::next) {
                 Some(first) => {
                     vec![
@@ -171,6 +180,7 @@ impl Blocking {
         let key = Reply::text(&*self.keys[at]);
         Ok(match (&mut self.action, reply) {
             (_, error @ Reply::Error(_)) => return Err(error),
+            (Action::Fail(error), _) if at + 1 == self.keys.len() => return Err(error.clone()),
             (Action::Read { after, .. }, newest) if after[at].and_then(StreamId::next).is_none() => {
                 after[at].get_or_insert(first_id_in(&newest));
                 None
@@ -202,7 +212,7 @@ impl Blocking {
     pub(crate) fn need(&self, at: usize) -> Need {
         match &self.action {
             Action::Pop { name: "ZPOPMIN" | "ZPOPMAX", .. } => Need::SortedSet,
-            Action::Pop { .. } | Action::Move { .. } => Need::List,
+            Action::Pop { .. } | Action::Move { .. } | Action::Fail(_) => Need::List,
             Action::Read { after, .. } => Need::EntryAfter(after[at].unwrap_or_default().0),
         }
     }

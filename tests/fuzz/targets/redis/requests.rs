@@ -78,7 +78,9 @@ impl Request<'_> {
                 [eval(script.to_string().as_bytes()), arguments.iter().map(Word::bytes).collect()].concat()
             }
             Self::Source(source) => eval(source),
-            Self::Packed(bytes) => [eval(b"return cmsgpack.pack(cmsgpack.unpack(ARGV[1]))"), vec![bytes.to_vec()]].concat(),
+            Self::Packed(bytes) => {
+                [eval(b"return cmsgpack.pack(cmsgpack.unpack(ARGV[1]))"), vec![bytes.to_vec()]].concat()
+            }
         };
         // A command has the form of an array of strings.
         Reply::Array(words.into_iter().map(Reply::text).collect()).write(false, out);
