@@ -3,6 +3,7 @@
 //! `lua/prelude.lua` lists everything that scripts can call.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use bytes::Bytes;
@@ -52,13 +53,22 @@ struct Engine {
     compile: Function,
     /// Runs a compiled script with a function that runs commands.
     execute: Function,
-    /// Compiled scripts, by their digest.
+    /// A list of compiled scripts.
     compiled: Table,
+    sources: RefCell<Sources>,
     meter: Rc<Meter>,
     /// Whether the running script wants answers in RESP3.
     wants_resp3: Rc<Cell<bool>>,
     /// The state of `math.random`.
     random: Rc<Cell<u64>>,
+}
+
+/// Comparing a long text is much faster than hashing it.
+#[derive(Default)]
+struct Sources {
+    /// In the list of compiled scripts.
+    positions: BTreeMap<Box<[u8]>, usize>,
+    bytes: usize,
 }
 
 thread_local!(static SHARED: RefCell<Option<Engine>> = const { RefCell::new(None) });
@@ -77,7 +87,7 @@ pub(crate) fn run(
     let kept = if is_shared { SHARED.take() } else { None };
     let result = kept.map_or_else(Engine::new, Ok).and_then(|engine| {
         let result = engine.run(invocation, limits, call);
-        if is_shared && engine.lua.used_memory() <= KEPT_BYTES_MAX {
+        if is_shared && engine.lua.used_memory() + engine.sources.borrow().bytes <= KEPT_BYTES_MAX {
             SHARED.set(Some(engine));
         }
         result
@@ -120,7 +130,7 @@ impl Engine {
         let triggers = HookTriggers::new().on_calls().every_nth_instruction(INSTRUCTIONS);
         lua.set_global_hook(triggers, move |_, _| hook.check().map(|()| VmState::Continue))?;
         let compiled = lua.create_table()?;
-        Ok(Self { lua, compile, execute, compiled, meter, wants_resp3, random })
+        Ok(Self { lua, compile, execute, compiled, sources: RefCell::default(), meter, wants_resp3, random })
     }
 
     /// Applies limits to what follows.
@@ -172,19 +182,21 @@ impl Engine {
 
     /// The compiled script, or the answer if it is not valid.
     fn compile(&self, source: &[u8], limits: Limits) -> mlua::Result<Result<Function, Reply>> {
+        if let Some(position) = self.sources.borrow().positions.get(source) {
+            return self.compiled.raw_get(*position).map(Ok);
+        }
         // The compiler has limits of its own, which fit the longest command.
         self.limit(Limits { time: limits.time * 10, memory_bytes: limits.memory_bytes * 2 })?;
-        let digest = self.lua.create_string(blake3::hash(source).as_bytes())?;
-        if let Some(script) = self.compiled.raw_get::<Option<Function>>(&digest)? {
-            return Ok(Ok(script));
-        }
-        let source = self.lua.create_string(source)?;
-        let (script, why): (Option<Function>, Option<LuaString>) = self.compile.call((source, "@user_script"))?;
+        let text = self.lua.create_string(source)?;
+        let (script, why): (Option<Function>, Option<LuaString>) = self.compile.call((text, "@user_script"))?;
         let Some(script) = script else {
             let why = why.map(|why| why.to_string_lossy()).unwrap_or_default();
             return Ok(Err(Reply::error(format_args!("Error compiling script (new function): {why}"))));
         };
-        self.compiled.raw_set(digest, &script)?;
+        self.compiled.raw_push(&script)?;
+        let mut sources = self.sources.borrow_mut();
+        sources.positions.insert(source.into(), self.compiled.raw_len());
+        sources.bytes += source.len();
         Ok(Ok(script))
     }
 }

@@ -41,6 +41,8 @@ const BLOCKED_INPUT_BYTES_MAX: usize = 64 << 10;
 const BLOCKED_CHECK_EVERY: Duration = Duration::from_secs(1);
 /// The buffers of an idle client.
 const BUFFER_BYTES: usize = 4 << 10;
+/// How much is read at once from a client that pipelines scripts.
+const SCRIPT_BUFFER_BYTES: usize = 64 << 10;
 /// A connection that has had a longer input gets a new buffer when it is idle.
 const KEPT_INPUT_BYTES_MAX: usize = 1 << 20;
 
@@ -140,6 +142,7 @@ impl<S: Stream> Connection<'_, S> {
         self.input_peak = self.input_peak.max(self.input.len());
         if self.commands.is_empty() {
             self.malformed = take_commands(&mut self.parser, &mut self.input, self.session, &mut self.commands);
+            self.take_further_scripts();
         }
         let has_commands = !self.commands.is_empty();
         if let [command] = &*self.commands
@@ -155,6 +158,16 @@ impl<S: Stream> Connection<'_, S> {
             yield_now().await;
         }
         has_commands
+    }
+
+    /// Few scripts fit into the usual buffer, and only those that run together share a wait for the disks.
+    fn take_further_scripts(&mut self) {
+        let pipelines_scripts = matches!(&*self.commands, [_, .., last] if is_script(last));
+        if pipelines_scripts && self.malformed.is_none() && self.input.len() < SCRIPT_BUFFER_BYTES {
+            self.input.reserve(SCRIPT_BUFFER_BYTES);
+            self.stream.read_arrived(&mut self.input);
+            self.malformed = take_commands(&mut self.parser, &mut self.input, self.session, &mut self.commands);
+        }
     }
 
     /// Whether the connection ends after the output, because the node stops.
@@ -308,6 +321,10 @@ async fn discard_rest(stream: &mut impl Stream) {
     while let Ok(Ok(1..)) = tokio::time::timeout(REST_PAUSE, stream.read(&mut rest)).await {}
 }
 
+fn is_script(command: &Command) -> bool {
+    command[0].eq_ignore_ascii_case(b"EVALSHA")
+}
+
 /// Takes the next commands that have arrived completely, as many as run together. Returns the error if the input after them is malformed.
 fn take_commands(
     parser: &mut Parser,
@@ -315,14 +332,14 @@ fn take_commands(
     session: &Session,
     commands: &mut Vec<Command>,
 ) -> Option<Malformed> {
-    let mut bytes = 0;
-    let mut others = 0;
+    let mut bytes: usize = commands.iter().flatten().map(|argument| argument.len()).sum();
+    let mut others = commands.iter().filter(|command| !is_script(command)).count();
     while others < TOGETHER_MAX && commands.len() < TOGETHER_SCRIPTS_MAX && bytes <= TOGETHER_BYTES_MAX {
         let limits = if session.is_authenticated() { LIMITS } else { LIMITS_BEFORE_LOGIN };
         match parser.next(input, limits) {
             Ok(Some(command)) => {
                 bytes += command.iter().map(|argument| argument.len()).sum::<usize>();
-                others += usize::from(!command[0].eq_ignore_ascii_case(b"EVALSHA"));
+                others += usize::from(!is_script(&command));
                 commands.push(command);
                 // The next command may have other limits.
                 if !session.is_authenticated() {

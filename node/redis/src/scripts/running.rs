@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use smallvec::SmallVec;
 use swimring_membership::{Rng, codec};
 use swimring_values::store::Store;
 
@@ -226,7 +227,7 @@ impl<'a> Running<'a> {
         let mut allowance = Allowance::of(self.limits);
         let mut replies = Vec::with_capacity(parts.len());
         for part in &parts {
-            let words: Vec<&[u8]> = part.iter().map(|word| &**word).collect();
+            let words: SmallVec<[&[u8]; 16]> = part.iter().map(|word| &**word).collect();
             let reply = self.workspace.run(self.database, self.unix_ms, &words)?;
             allowance.take(memory_of(&reply))?;
             self.was_refused |= matches!(reply, Reply::Error(_)) && [full(), too_many_repetitions()].contains(&reply);

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use smallvec::SmallVec;
 use swimring_membership::{Instant, NodeId};
 use swimring_ring::KeyHash;
 use swimring_values::replica::stored::cells::Layout;
@@ -13,9 +14,9 @@ use swimring_values::replica::stored::entries::{Change, Entry, KeyValue, PeerId}
 use swimring_values::replica::{self, Basis, StoreConfig, WriteOptions};
 use swimring_values::store::{Replica, Store};
 
+use crate::commands::inline_key;
 use crate::commands::reply::Reply;
 use crate::commands::run::{Database, full};
-use crate::commands::stored_key;
 use crate::commands::table::count_keys;
 use crate::lua::{Allowance, Exceeded, Limits};
 
@@ -93,9 +94,9 @@ impl<'a> Workspace<'a> {
     /// Runs a command in a database. Its keys are valid, and live at the workspace's key hash.
     pub(super) fn run(&mut self, number: u8, unix_ms: i64, command: &[&[u8]]) -> Result<Reply, Exceeded> {
         let keys = command[1..].iter().take(count_keys(command[0]));
-        let names: Vec<_> = keys.map(|key| stored_key(number, key)).collect();
+        let names: SmallVec<[_; 2]> = keys.map(|key| inline_key(number, key)).collect();
         for name in &names {
-            if !self.keys.contains_key(name) && !self.copy(name)? {
+            if !self.keys.contains_key(&**name) && !self.copy(name)? {
                 return Ok(full());
             }
         }
