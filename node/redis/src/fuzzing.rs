@@ -6,8 +6,8 @@ use crate::channels::interest::Summary;
 use crate::channels::{PubSubRequest, PubSubResponse};
 use crate::clients::renames::Transfer;
 use crate::keyspace::Keyspace;
+use crate::parcels::Slip;
 use crate::service::{Batch, Tickets};
-use crate::transfer::parcels::Slip;
 use crate::waiting::Waiter;
 
 /// Panics if a decoder does, or if a message changes in a round trip.

@@ -30,6 +30,8 @@ mod lua;
 #[expect(missing_docs, reason = "only the packages of Swimring use it")]
 pub mod node;
 #[cfg(feature = "clients")]
+mod parcels;
+#[cfg(feature = "clients")]
 mod scripts;
 #[cfg(feature = "clients")]
 pub mod service;

@@ -15,7 +15,7 @@ use crate::clients::sharing::Sharing;
 use crate::clients::statistics::Statistics;
 use crate::keyspace::{self, CachedKeyspace};
 use crate::known_scripts::{self, KnownScripts};
-use crate::transfer::parcels::{self, Parcels};
+use crate::parcels::{self, Parcels};
 use crate::transfer::{export, import};
 use crate::waiting::{self, Waiter};
 use crate::{key_listing, service};
@@ -50,7 +50,12 @@ impl RedisSetup {
         if let Some(store) = store {
             node.add_service(
                 service::SERVICE,
-                service::service(store.clone(), Arc::clone(&common.channels), Arc::clone(&common.scripts)),
+                service::service(
+                    store.clone(),
+                    Arc::clone(&common.channels),
+                    Arc::clone(&common.scripts),
+                    common.parcels.clone(),
+                ),
             );
             node.add_stream_service(Waiter::SERVICE, waiting::service(store.clone()));
             node.add_service(key_listing::SERVICE, key_listing::service(store.clone()));

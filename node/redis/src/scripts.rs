@@ -36,6 +36,8 @@ mod workspace;
 const QUICK_TEXT_BYTES_MAX: usize = 64 << 10;
 /// After so many steps on the thread of their call, other tasks run.
 const STEPS_AT_ONCE: usize = 8;
+/// How long before its deadline a program is refused.
+const REFUSAL_TIME: Duration = Duration::from_millis(500);
 
 const FAILED: &str = "the script has failed: the log of the node says why";
 
@@ -129,7 +131,13 @@ impl Runner {
                 reservation = Some(reserved);
             }
             let mode = if reservation.is_some() { Mode::Reserved } else { Mode::Normal };
-            let done = self.run_once(program, &attempt, mode).await.ok_or(FAILED)?;
+            let done = tokio::select! {
+                biased;
+                done = self.run_once(program, &attempt, mode) => done.ok_or(FAILED)?,
+                refusal = self.refuse_at_deadline(program), if attempt.tier == Tier::Longest => {
+                    return Ok(Step::Done((refusal, Copied::default(), Vec::new())));
+                }
+            };
             if let (Ending::Refused { is_cut_off: true, .. }, Some(next)) = (&done.ending, attempt.tier.next()) {
                 attempt.tier = next;
                 continue;
@@ -151,6 +159,14 @@ impl Runner {
             // Lets the deadline of the call end the attempts.
             tokio::task::yield_now().await;
         }
+    }
+
+    /// On a busy machine, a script may not get its CPU time within its call. Without this answer, the client's node would repeat it.
+    async fn refuse_at_deadline(&self, program: &Program) -> Bytes {
+        let left = program.request.deadline.since(self.store.now().unwrap_or_default());
+        tokio::time::sleep(left.saturating_sub(REFUSAL_TIME)).await;
+        let error = Reply::Error("TRYAGAIN it has not run: the script runs for too long on a busy node".into());
+        encode(&BatchReplies::Some(vec![Some(error); program.steps.len()]))
     }
 
     /// `None` after a panic.

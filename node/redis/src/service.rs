@@ -31,6 +31,7 @@ use crate::commands::split::Command;
 use crate::commands::table::{Since, count_keys, find};
 use crate::commands::{inline_key, tag};
 use crate::known_scripts::KnownScripts;
+use crate::parcels::Parcels;
 use crate::scripts::{Program, Runner};
 
 mod shared;
@@ -129,11 +130,12 @@ const TOGETHER_WORK_BYTES_MAX: usize = 1 << 30;
 type Few<T> = SmallVec<[T; 6]>;
 
 /// The service that runs commands.
-pub(crate) fn service(store: Store, channels: Arc<Channels>, scripts: Arc<KnownScripts>) -> Entry {
+pub(crate) fn service(store: Store, channels: Arc<Channels>, scripts: Arc<KnownScripts>, parcels: Parcels) -> Entry {
     let runner = Arc::new(Runner::new(store.clone(), channels, scripts));
     let answer = move |request: Request| {
         let store = store.clone();
         let runner = Arc::clone(&runner);
+        let parcels = parcels.clone();
         async move {
             let ReceivedBatch { batch, unix_ms, senders } = ReceivedBatch::decode(&request.body)?;
             let unix_ms = unix_ms.or_else(|| unix_ms_of(&store)).ok_or("the node has ended")?;
@@ -148,7 +150,7 @@ pub(crate) fn service(store: Store, channels: Arc<Channels>, scripts: Arc<KnownS
                 count_scripts(&store, &program, batch.database);
                 Box::pin(runner.run(program)).await?
             } else {
-                run_batch(&store, &request, &batch, unix_ms, &senders).await?
+                run_batch(&store, &parcels, &request, &batch, unix_ms, &senders).await?
             };
             match step {
                 Step::Done(answers) => Ok(answers),
@@ -185,6 +187,7 @@ fn label(database: u8) -> String {
 /// Runs commands. Returns their encoded [`BatchReplies`] once the copies exist.
 async fn run_batch(
     store: &Store,
+    parcels: &Parcels,
     request: &Request,
     batch: &Batch<'_>,
     unix_ms: i64,
@@ -194,7 +197,9 @@ async fn run_batch(
     let calls = store.calls().ok_or("the node has ended")?;
     let key_hashes: Few<_> = batch.commands.iter().map(|command| calls.hash(tag(command[1].0))).collect();
     let is_shared = senders.are_several();
-    let bytes_max = if is_shared { calls.body_bytes_max } else { usize::MAX };
+    // A reply may hold popped elements, so it has to arrive whatever its length. 0.1.4 cannot fetch it.
+    let sends_parcels = store.has_queues();
+    let bytes_max = if is_shared && !sends_parcels { calls.body_bytes_max } else { usize::MAX };
     let mode = if is_shared {
         Mode::Anywhere
     } else if is_internal(batch.commands[0][0].0) {
@@ -232,7 +237,7 @@ async fn run_batch(
     };
     let only_reads = || batch.commands.iter().all(|command| find(command[0].0).is_some_and(|spec| spec.is_read));
     copied.wait_or_refuse(only_reads).await?;
-    Ok(Step::Done(answers))
+    Ok(Step::Done(if sends_parcels { parcels.wrap(&calls, answers) } else { answers }))
 }
 
 /// Runs commands for keys that this node serves, without a call. Await the returned `Copied` before sending the replies.

@@ -12,9 +12,8 @@ use swimring_runtime::host::Host;
 
 pub mod export;
 pub mod import;
-pub(crate) mod parcels;
 
-pub use self::parcels::PARCEL_TIMEOUT;
+pub use crate::parcels::PARCEL_TIMEOUT;
 
 /// How long one page or batch is tried again, while members change or do not answer.
 pub const PATIENCE: Duration = Duration::from_secs(20);
@@ -76,7 +75,7 @@ mod tests {
 
     use super::export::{Part, Position, Question, Until};
     use super::import::{Batch, Verdict};
-    use super::parcels::Slip;
+    use crate::parcels::Slip;
     use crate::rdb::{Reason, Record};
     use swimring_membership::{Instance, NodeId};
 

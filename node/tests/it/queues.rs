@@ -102,7 +102,7 @@ fn nobody_sees_half_of_the_scripts_of_a_transaction() {
 }
 
 #[test]
-fn a_list_that_is_longer_than_a_call_is_exported_imported_and_moved() {
+fn a_list_that_is_longer_than_a_call_is_exported_imported_moved_and_popped() {
     let testbed = Testbed::new();
     let [a, _b, mut c] = cluster_with_majority(&testbed);
     let queue = a.key_of("c");
@@ -117,7 +117,5 @@ fn a_list_that_is_longer_than_a_call_is_exported_imported_and_moved() {
     assert_eq!(a.json(&["data", "import", &file])["imported"], 1);
     c.stop();
     wait_for_answer(&a, &format!("LLEN {queue}"), ":20");
-    for number in 1..=20 {
-        assert!(client.call(&["LPOP", &queue]) == Answer::Text(job(number)), "job {number}");
-    }
+    assert!(client.call(&["LPOP", &queue, "20"]).texts() == Vec::from_iter((1..=20).map(job)));
 }

@@ -11,6 +11,7 @@ use swimring_runtime::host::CALL_TIMEOUT;
 
 use crate::commands::reply::Reply;
 use crate::commands::split::Command;
+use crate::parcels;
 use crate::service::{Batch, BatchReplies, SERVICE};
 
 /// Where commands run: in a database, at the owner of a tag.
@@ -83,8 +84,12 @@ pub(super) async fn call(calls: &Arc<Calls>, tag: Bytes, batch: Bytes, is_read: 
         _ if is_transient(&response) => FailureKind::Refused,
         _ => FailureKind::Final,
     };
-    let body = result(response.outcome).map_err(|reply| Failure { reply, kind })?;
-    codec::decode_long(&body).map_err(|_| Failure::other_release())
+    let mut body = result(response.outcome).map_err(|reply| Failure { reply, kind })?;
+    if parcels::is_slip(&body) {
+        let Outcome::Ok(whole) = Box::pin(parcels::unwrap(calls, body)).await else { return Err(Failure::lost()) };
+        body = whole;
+    }
+    codec::decode_huge(&body).map_err(|_| Failure::other_release())
 }
 
 pub(super) fn may_have_run(why: impl std::fmt::Display) -> Reply {

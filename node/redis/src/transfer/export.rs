@@ -22,8 +22,8 @@ use swimring_values::replica::stored::entries::{Entries, Entry};
 use swimring_values::replica::{Access, GROUPS_LOG2};
 use swimring_values::store::{SavedValues, Store};
 
-use super::parcels::{self, Parcels};
 use super::{ANSWER_TIMEOUT, Failed, PATIENCE, answer_of};
+use crate::parcels::{self, Parcels};
 use crate::rdb::Record;
 use crate::service::unix_ms;
 

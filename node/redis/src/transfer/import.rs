@@ -20,9 +20,10 @@ use swimring_values::replica::{Access, Basis, WriteOptions};
 use swimring_values::store::{Copied, Replica, Store, content};
 
 use super::export::{is_entity, other_encoding};
-use super::{ANSWER_TIMEOUT, Failed, PARCEL_TIMEOUT, PATIENCE, answer_of, parcels};
+use super::{ANSWER_TIMEOUT, Failed, PARCEL_TIMEOUT, PATIENCE, answer_of};
 use crate::commands::expiry::TTL_MS_MAX;
 use crate::node::Redis;
+use crate::parcels;
 use crate::rdb::record::{SET, SORTED_SET, STREAM};
 use crate::rdb::{KeyParts, Reason, Record};
 use crate::service::unix_ms;

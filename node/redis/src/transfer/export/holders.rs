@@ -20,7 +20,7 @@ use swimring_values::replica::{GROUPS_LOG2, GroupPositions};
 use swimring_values::store::Store;
 
 use super::{Listing, Page, Part, Position, Question, Until, group_of, join};
-use crate::transfer::parcels::{self, Parcels};
+use crate::parcels::{self, Parcels};
 use crate::transfer::{ANSWER_TIMEOUT, Failed, answer_of};
 
 pub(crate) const SERVICE: &str = "swimring.export.held";

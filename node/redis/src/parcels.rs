@@ -1,4 +1,4 @@
-//! Carries a message that is too long for a call, because it holds a large collection.
+//! Carries a message that is too long for a call, because it holds much of a large collection.
 //!
 //! The sender keeps the message as a *parcel*, and sends a slip instead. With that, the receiver fetches it in pieces.
 
@@ -17,12 +17,11 @@ use swimring_runtime::service::{Entry, Request, ServiceError, handler};
 use swimring_values::encode;
 use swimring_values::store::Store;
 
-use super::ANSWER_TIMEOUT;
-
 pub(crate) const SERVICE: &str = "swimring.parcels";
 
 /// How long it may take to fetch a parcel: 2 GB at 20 MB a second.
 pub const PARCEL_TIMEOUT: Duration = Duration::from_secs(100);
+const PIECE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The first byte of a slip. The messages themselves begin with 0 or 1.
 const SLIP: u8 = 2;
 /// Every store allows answers of 1 MiB.
@@ -30,9 +29,9 @@ const PIECE_BYTES: usize = 1_000_000;
 
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Slip {
-    pub(super) sender: Instance,
-    pub(super) number: u64,
-    pub(super) bytes: usize,
+    pub(crate) sender: Instance,
+    pub(crate) number: u64,
+    pub(crate) bytes: usize,
 }
 
 /// The parcels that wait at a node.
@@ -47,7 +46,7 @@ struct Shelf {
 
 impl Parcels {
     /// The message itself if it fits into a call, and otherwise a slip for it.
-    pub(super) fn wrap(&self, calls: &Calls, message: Bytes) -> Bytes {
+    pub(crate) fn wrap(&self, calls: &Calls, message: Bytes) -> Bytes {
         if message.len() <= calls.body_bytes_max {
             return message;
         }
@@ -88,12 +87,16 @@ pub(crate) fn service(store: Store, parcels: Parcels) -> Entry {
         .everywhere()
 }
 
+pub(crate) fn is_slip(received: &[u8]) -> bool {
+    received.first() == Some(&SLIP)
+}
+
 /// The message that [`Parcels::wrap`] has got, or the outcome of the call that has failed.
-pub(super) async fn unwrap(calls: &Arc<Calls>, received: Bytes) -> Outcome<Bytes> {
+pub(crate) async fn unwrap(calls: &Arc<Calls>, received: Bytes) -> Outcome<Bytes> {
     let Ok((SLIP, slip)) = codec::decode::<(u8, Slip)>(&received) else { return Outcome::Ok(received) };
     let mut message = Vec::new();
     for offset in (0..slip.bytes).step_by(PIECE_BYTES) {
-        let options = CallOptions::new(SERVICE, "parcel", encode(&(slip, offset)), ANSWER_TIMEOUT);
+        let options = CallOptions::new(SERVICE, "parcel", encode(&(slip, offset)), PIECE_TIMEOUT);
         match calls.call(options.at(slip.sender.node, Scope::Members)).await.outcome {
             Outcome::Ok(piece) => message.extend_from_slice(&piece),
             failure => return failure,
@@ -103,7 +106,7 @@ pub(super) async fn unwrap(calls: &Arc<Calls>, received: Bytes) -> Outcome<Bytes
 }
 
 /// Makes a call whose answer may be a slip.
-pub(super) async fn ask(calls: &Arc<Calls>, options: CallOptions) -> Outcome<Bytes> {
+pub(crate) async fn ask(calls: &Arc<Calls>, options: CallOptions) -> Outcome<Bytes> {
     match calls.call(options).await.outcome {
         Outcome::Ok(answer) => unwrap(calls, answer).await,
         failure => failure,
