@@ -22,7 +22,9 @@ impl Rivals {
         let had_majority = std::mem::replace(&mut self.has_majority, has_majority);
         self.was_cut_off |= had_majority && !has_majority;
         if has_majority && !had_majority {
-            let may_run = |voter: &NodeId| self.was_cut_off || state_of(voter) != Some(State::Left);
+            // After a restart, it has its view from members that may have been cut off.
+            let may_have_missed_return = self.was_cut_off || !majority.is_newcomer();
+            let may_run = |voter: &NodeId| may_have_missed_return || state_of(voter) != Some(State::Left);
             self.nodes = majority.voters().filter(may_run).collect();
             self.until = now + RIVALS_END_WITHIN;
         }
