@@ -22,6 +22,8 @@ const PIECE_BYTES_MIN: usize = 96 << 10;
 pub(super) const PIECE_BYTES_MAX: usize = 512 << 10;
 /// Pieces shrink while they take this much longer than the quickest one.
 const QUEUE_TIME_MAX: Duration = Duration::from_millis(40);
+/// If a piece takes longer, even small ones keep the queue of the link full, and that drops the packets of other connections.
+const SLOW_PIECE: Duration = Duration::from_millis(400);
 /// A pull for which calls wait begins while its source has fewer in flight. Any other needs the second and third limit.
 const URGENT_PER_SOURCE_MAX: usize = 8;
 const PER_SOURCE_MAX: usize = 2;
@@ -86,6 +88,8 @@ struct Source {
     piece_bytes: usize,
     quickest: Duration,
     paused_until: Instant,
+    /// After a slow piece, background pulls go one by one, and leave the link idle until then.
+    rests_until: Option<Instant>,
 }
 
 #[derive(Debug, Default)]
@@ -182,7 +186,7 @@ impl Transfers {
         let staged = piece.as_ref().and_then(|piece| self.stage(now, stored, &mut pull, piece));
         let source = self.pulls.sources.get_mut(&from).expect("a source stays while it has requests");
         source.in_flight -= 1;
-        source.note_round_trip(now.since(pull.asked_at));
+        source.note_round_trip(now, now.since(pull.asked_at));
         let Some((piece, staged)) = piece.zip(staged) else {
             source.paused_until = now + PAUSE_AFTER_FAILURE;
             self.pulls.abandon(pull);
@@ -305,6 +309,7 @@ impl Source {
             piece_bytes: PIECE_BYTES_MIN,
             quickest: Duration::MAX,
             paused_until: Instant::ORIGIN,
+            rests_until: None,
         }
     }
 
@@ -328,7 +333,7 @@ impl Source {
             pull
         } else if !self.urgent.is_empty() {
             self.begin(Priority::Urgent)?
-        } else if allows_bulk && self.in_flight < PER_SOURCE_MAX {
+        } else if allows_bulk && self.has_room_for_background(now) {
             self.begin(Priority::Background)?
         } else {
             return None;
@@ -339,6 +344,13 @@ impl Source {
         pull.asked_at = now;
         self.in_flight += 1;
         Some(pull)
+    }
+
+    fn has_room_for_background(&self, now: Instant) -> bool {
+        match self.rests_until {
+            Some(until) => until <= now && self.in_flight == 0,
+            None => self.in_flight < PER_SOURCE_MAX,
+        }
     }
 
     /// Takes as many wants as fit into one piece, or one larger want.
@@ -371,7 +383,8 @@ impl Source {
         })
     }
 
-    fn note_round_trip(&mut self, took: Duration) {
+    fn note_round_trip(&mut self, now: Instant, took: Duration) {
+        self.rests_until = (took > SLOW_PIECE).then(|| now + took.min(2 * SLOW_PIECE) / 2);
         self.quickest = self.quickest.min(took);
         let has_queued = took > self.quickest + QUEUE_TIME_MAX;
         let piece_bytes = if has_queued { self.piece_bytes / 2 } else { self.piece_bytes + self.piece_bytes / 4 };
