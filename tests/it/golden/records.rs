@@ -87,7 +87,7 @@ fn member(name: &str, now: Instant) -> Membership {
 fn a_record_ends_with_the_formats_that_its_node_understands() {
     let record = member("a", Instant::from_millis(1_000)).record().clone();
     let of_first_release = "016101000100007f000001fb0a1f007f000001fb0b1f00010000";
-    assert_eq!(hex(record.bytes()), format!("{of_first_release}fbff3f"));
+    assert_eq!(hex(record.bytes()), format!("{of_first_release}fbff7f"));
     assert!(record.formats().contains(Formats::RELAYED_PACKETS));
     let cluster = Name::new("test").expect("the name is valid");
     let earlier = Record::parse(&cluster, bytes(of_first_release)).expect("the record is valid");
@@ -133,7 +133,7 @@ fn offers_follow_the_formats() {
         offers.services_only_weight = Some(3);
         offers.work = vec![WorkOffer::new(OfferId::of("foobar"), 16, true)];
     });
-    let without_offers = "016101010100007f000001fb0a1f007f000001fb0b1f00010000fbff3f";
+    let without_offers = "016101010100007f000001fb0a1f007f000001fb0b1f00010000fbff7f";
     let pinned = format!("{without_offers}0101e40c292c010301bf9cf9681001");
     assert_eq!(hex(member.record().bytes()), pinned);
     let cluster = Name::new("test").expect("the name is valid");
@@ -164,7 +164,7 @@ fn commitments_follow_the_impairment() {
     commitments.stops_tasks = true;
     member.announce(now, Phase::Joining, None, commitments);
     assert_eq!(member.record().commitments(), commitments);
-    assert!(hex(member.record().bytes()).ends_with("fbff3f000000000100"));
+    assert!(hex(member.record().bytes()).ends_with("fbff7f000000000100"));
 }
 
 /// Asks `member` for the record of `id`, as `asker`, and returns the records in its answer.

@@ -96,3 +96,79 @@ impl Arriving {
         (assembled.collection.whole_bytes() == whole_bytes).then(|| assembled.into_entry(head))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::replica::saving::reading::Reader;
+    use crate::replica::stored::entries::{Entries, KeyValue};
+    use crate::replica::transfer::tests::{NOW, Store};
+    use crate::replica::transfer::{Named, Priority, Transfers};
+
+    /// A list of 2.4 MB, and a receiver that saves it as a draft.
+    struct ListMove {
+        source: Store,
+        receiver: Store,
+        files: Reader,
+    }
+
+    impl ListMove {
+        fn new() -> Self {
+            let [mut source, mut receiver] = [1, 2].map(Store::new);
+            source.put(1, 1, &Collection::new(Kind::List).encode());
+            source.push(300);
+            receiver.stored.config.message_bytes_max = 1 << 20;
+            receiver.stored.entries.log.changes_max = usize::MAX;
+            receiver.stored.entries.log.begin(0);
+            Self { source, receiver, files: Reader::new(NOW, Duration::ZERO, 1, KeyValue::new) }
+        }
+
+        /// Returns the bytes that were sent.
+        fn stage(&mut self) -> usize {
+            self.receiver.want(&self.source, Priority::Background);
+            let sent = self.receiver.pull(&mut self.source).iter().sum();
+            assert!(self.receiver.transfers.poll_arrival().unwrap().is_exact);
+            self.files.read_records(&self.receiver.stored.entries.log.take().bytes).unwrap();
+            sent
+        }
+
+        /// Returns the bytes that were saved.
+        fn store(&mut self) -> usize {
+            let Store { stored, transfers: Transfers { staging, .. }, .. } = &mut self.receiver;
+            let staged = staging.take(Named::of(stored, &staging.group(0)[0]).version).unwrap();
+            stored.entries.replace_by(staged);
+            let records = stored.entries.log.take().bytes;
+            self.files.read_records(&records).unwrap();
+            let list = |entries: &Entries| entries.group(0)[0].whole().into_owned();
+            assert!(list(&stored.entries) == list(&self.source.stored.entries));
+            assert!(list(&stored.entries) == list(&self.files.entries));
+            records.len()
+        }
+    }
+
+    #[test]
+    fn a_busy_list_is_sent_and_saved_once_and_then_only_its_edits() {
+        let mut moving = ListMove::new();
+        assert!(moving.stage() > 2_400_000);
+        assert!(moving.files.entries.is_empty());
+        for _ in 0..2 {
+            moving.source.push(3);
+            assert!(moving.stage() < 25_000);
+            assert!(moving.store() < 25_000);
+        }
+        moving.source.push(100);
+        assert!(moving.stage() > 3_200_000, "the journal is shorter");
+        assert!(moving.store() < 100);
+    }
+
+    #[test]
+    fn a_draft_from_before_a_rewrite_is_not_used() {
+        let mut moving = ListMove::new();
+        moving.stage();
+        assert!(moving.receiver.stored.entries.log.has_drafts());
+        moving.receiver.stored.entries.log.begin(0);
+        assert!(moving.store() > 2_400_000);
+    }
+}

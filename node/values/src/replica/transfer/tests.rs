@@ -6,20 +6,19 @@ use swimring_ring::KeyHash;
 
 use super::pulls::PIECE_BYTES_MAX;
 use super::*;
-use crate::replica::saving::reading::Reader;
 use crate::replica::stored::StoreConfig;
 use crate::replica::stored::arcs::Arcs;
 use crate::replica::stored::cells::Layout;
-use crate::replica::stored::collection::{Collection, Edit, Kind, encode_edits};
+use crate::replica::stored::collection::{Edit, encode_edits};
 use crate::replica::stored::durability::SavePolicy;
-use crate::replica::stored::entries::{self, Edited, Entries, KeyValue, StoreLimits};
+use crate::replica::stored::entries::{self, Edited, KeyValue, StoreLimits};
 
-const NOW: Instant = Instant::from_millis(1_000);
+pub(super) const NOW: Instant = Instant::from_millis(1_000);
 
 pub(super) struct Store {
     process: Instance,
-    stored: Stored<()>,
-    transfers: Transfers,
+    pub(super) stored: Stored<()>,
+    pub(super) transfers: Transfers,
 }
 
 impl Store {
@@ -46,7 +45,7 @@ impl Store {
     }
 
     /// Adds elements of 8 kB to the list under the key 1, each in a version of its own.
-    fn push(&mut self, count: usize) {
+    pub(super) fn push(&mut self, count: usize) {
         let key = &1_u64.to_be_bytes();
         for _ in 0..count {
             let version = self.stored.entries.find(KeyHash(0), key).unwrap().version() + 1;
@@ -67,12 +66,12 @@ impl Store {
         self.transfers.manifest(&self.stored, 0, Arcs::from_iter([0]))
     }
 
-    fn want(&mut self, source: &Self, priority: Priority) -> WantId {
+    pub(super) fn want(&mut self, source: &Self, priority: Priority) -> WantId {
         self.transfers.want(NOW, &mut self.stored, source.process, source.manifest(), priority)
     }
 
     /// Returns the length of each piece.
-    fn pull(&mut self, source: &mut Self) -> Vec<usize> {
+    pub(super) fn pull(&mut self, source: &mut Self) -> Vec<usize> {
         let mut lengths = Vec::new();
         while let Some(Outgoing { id, body, .. }) = self.transfers.poll_request(NOW, &self.stored) {
             let piece = source.transfers.handle_request(NOW, &mut source.stored, self.process, &body, None);
@@ -136,71 +135,6 @@ fn a_large_value_moves_in_pieces() {
     assert!(receiver.pull(&mut source).iter().all(|length| *length < PIECE_BYTES_MAX + 32));
     let entries = receiver.transfers.poll_arrival().unwrap().entries.unwrap();
     assert!(receiver.value(&entries[0]).1 == vec![7; 3 << 20]);
-}
-
-/// A list of 2.4 MB, and a receiver that saves it as a draft.
-struct ListMove {
-    source: Store,
-    receiver: Store,
-    files: Reader,
-}
-
-impl ListMove {
-    fn new() -> Self {
-        let [mut source, mut receiver] = [1, 2].map(Store::new);
-        source.put(1, 1, &Collection::new(Kind::List).encode());
-        source.push(300);
-        receiver.stored.config.message_bytes_max = 1 << 20;
-        receiver.stored.entries.log.changes_max = usize::MAX;
-        receiver.stored.entries.log.begin(0);
-        Self { source, receiver, files: Reader::new(NOW, Duration::ZERO, 1, KeyValue::new) }
-    }
-
-    /// Returns the bytes that were sent.
-    fn stage(&mut self) -> usize {
-        self.receiver.want(&self.source, Priority::Background);
-        let sent = self.receiver.pull(&mut self.source).iter().sum();
-        assert!(self.receiver.transfers.poll_arrival().unwrap().is_exact);
-        self.files.read_records(&self.receiver.stored.entries.log.take().bytes).unwrap();
-        sent
-    }
-
-    /// Returns the bytes that were saved.
-    fn store(&mut self) -> usize {
-        let Store { stored, transfers: Transfers { staging, .. }, .. } = &mut self.receiver;
-        let staged = staging.take(Named::of(stored, &staging.group(0)[0]).version).unwrap();
-        stored.entries.replace_by(staged);
-        let records = stored.entries.log.take().bytes;
-        self.files.read_records(&records).unwrap();
-        let list = |entries: &Entries| entries.group(0)[0].whole().into_owned();
-        assert!(list(&stored.entries) == list(&self.source.stored.entries));
-        assert!(list(&stored.entries) == list(&self.files.entries));
-        records.len()
-    }
-}
-
-#[test]
-fn a_busy_list_is_sent_and_saved_once_and_then_only_its_edits() {
-    let mut moving = ListMove::new();
-    assert!(moving.stage() > 2_400_000);
-    assert!(moving.files.entries.is_empty());
-    for _ in 0..2 {
-        moving.source.push(3);
-        assert!(moving.stage() < 25_000);
-        assert!(moving.store() < 25_000);
-    }
-    moving.source.push(100);
-    assert!(moving.stage() > 3_200_000, "the journal is shorter");
-    assert!(moving.store() < 100);
-}
-
-#[test]
-fn a_draft_from_before_a_rewrite_is_not_used() {
-    let mut moving = ListMove::new();
-    moving.stage();
-    assert!(moving.receiver.stored.entries.log.has_drafts());
-    moving.receiver.stored.entries.log.begin(0);
-    assert!(moving.store() > 2_400_000);
 }
 
 #[test]
