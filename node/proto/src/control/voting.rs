@@ -167,3 +167,41 @@ impl Control {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use swimring_membership::{Config, Name, Preset, Start};
+
+    use super::*;
+
+    fn node(port: u16) -> Membership {
+        let name = |text: &str| Name::new(text).unwrap();
+        let address = ([127, 0, 0, 1], port).into();
+        let profile = Profile::new(name(&format!("n{port}")), address, address);
+        let start = Start { cluster: name("test"), profile, boot: 1, process_id: 1, seed: 1 };
+        let mut node = Membership::new(Instant::ORIGIN, Config::preset(Preset::Lan), start).unwrap();
+        node.update_offers(Instant::ORIGIN, |offers| offers.services = Some(Vec::new()));
+        node.join(Instant::ORIGIN, &[]);
+        node
+    }
+
+    /// A joiner waits for absent voters anyway. Only this protects a leaseholder without a vote.
+    #[test]
+    fn a_view_with_a_leaseholder_agrees_with_none_that_lacks_it() {
+        let [mut informed, uninformed, silent] = [1, 1, 2].map(node);
+        informed.expect_leases(Duration::from_secs(60));
+        informed.allow_leaseholders(true);
+        informed.merge_record(Instant::ORIGIN, silent.id(), silent.record().bytes()).unwrap();
+        for now in (0..90_000).step_by(10).map(Instant::from_millis) {
+            informed.handle_timeout(now);
+            while informed.poll_event().is_some() || informed.poll_transmit(&mut Vec::new()).is_some() {}
+            if now == Instant::from_millis(45_000) {
+                assert!(informed.is_leaseholder(silent.id()));
+                assert_ne!(Electorate::digest(&informed), Electorate::digest(&uninformed));
+            }
+        }
+        assert_eq!(Electorate::digest(&informed), Electorate::digest(&uninformed));
+    }
+}
