@@ -23,38 +23,67 @@
 //! # }
 //! ```
 //!
-//! A room, a cart or a device can be a **value with methods**. It lives at the owner of its key, and any node can call
-//! and watch it. Values survive deploys and crashes, because they move with their keys and have copies.
-//! [`Swimring::map`] has an example.
+//! `docs/tutorial.md` in the repository builds a complete HTTP service with replicated state.
 //!
-//! # Where to start
+//! # What to build on
 //!
-//! | to | use |
+//! One program can combine any of these parts:
+//!
+//! - **[Services](Builder::service)** run your async function at the owner of a key, as in the example above.
+//! - **[The router]** wraps an axum router, so that HTTP requests, WebSockets and gRPC calls run at that owner.
+//! - **[Values](Swimring::map)** keep state such as a cart or a session in the cluster. They are replicated and move
+//!   with their keys, so they survive deploys and crashes. Any node can watch a value, or change it with a [`Method`].
+//! - **[Virtual actors](Builder::actors)** are async tasks, one for each key in use, which start on demand. Use them to
+//!   keep state in memory in front of your own database.
+//! - **[Shards](Builder::work) and [jobs](Builder::every)** run a consumer, a singleton or a periodic task on one
+//!   member, with failover.
+//!
+//! **[The test kit]** runs a cluster of your nodes in virtual time, so that you can test crashes and partitions.
+//!
+//! # Consistency modes
+//!
+//! - In **the default mode**, both sides of a network partition keep serving, and the last write wins. Use it for
+//!   caches.
+//! - In **[majority mode](Builder::majority)**, a node follows the majority rule: it serves only while it reaches a
+//!   majority of the cluster. Each key of the store is linearizable, and the minority refuses requests.
+//!
+//! In both modes, values are only in memory unless you [persist them](Store::saved_in). For data that matters, use
+//! majority mode with durable writes: set `SWIMRING_MAJORITY=true`, `SWIMRING_SAVE=DIR` and `SWIMRING_SAVE_SYNC=true`,
+//! and set `SWIMRING_EXPECT` to the number of nodes. `docs/consistency.md` explains the choice.
+//!
+//! # The main types
+//!
+//! | To | Use |
 //! |---|---|
 //! | configure, start and stop a node | [`Builder`], [`Swimring`] |
 //! | operate it like a standalone node | [`Builder::from_env`], and `Builder::admin` |
 //! | handle calls | [`handler`] and [`Request`], or [`typed`] for serde values |
 //! | call the owner of a key | [`CallRequest`], [`CallResponse`] |
-//! | run a virtual actor for each key | [`Live`], [`Builder::actors`] |
-//! | run a task or a job at one member | [`Builder::work`], [`Builder::every`] |
-//! | run HTTP requests at the owner of their key | the module `router` |
 //! | keep values in the cluster | [`MapOf`], [`Map`], [`Method`], [`Store`] |
 //! | let a value call a service or another value | [`Effect`], [`Turn::send`] |
+//! | declare, write and call virtual actors | [`Live`], [`Activation`], [`LiveClient`] |
+//! | declare shards and schedule jobs | [`Shards`], [`Schedule`] |
 //! | follow members and ownership | [`View`], [`Event`] |
 //!
-//! Most other items on this page are arguments, results and errors of these.
+//! Most other items on this page are their arguments, results and errors.
 //!
 //! # Features
 //!
-//! Most applications need only `default-features = false, features = ["library"]`, or `["router"]` with axum.
-//! `docs/library.md` lists all features.
+//! Most applications need only `default-features = false, features = ["library"]`. The router needs the feature
+//! `router`, the admin endpoint needs `admin`, and the test kit needs `library-test-kit`. `docs/library.md` lists all
+//! features.
 //!
-//! The crates `swimring-membership`, `swimring-ring` and `swimring-forwarder` make the protocol decisions, without
-//! sockets, clocks or threads. Their types need no further dependency: import them from `swimring::membership`,
+//! The crates `swimring-membership`, `swimring-ring` and `swimring-forwarder` implement the protocols without sockets,
+//! clocks or threads. You do not have to depend on them, because this crate exports them as `swimring::membership`,
 //! `swimring::ring` and `swimring::forwarder`.
 //!
-//! `DESIGN.md` in this package has the rules of the router, the front door, the test kit and the command, and their reasons.
-
+//! `DESIGN.md` in this package explains the design of the router, the front door, the test kit and the command.
+//!
+// A module whose feature is off has no page, so its link leads to the list of features.
+#![cfg_attr(feature = "router", doc = "[The router]: crate::router")]
+#![cfg_attr(not(feature = "router"), doc = "[The router]: #features")]
+#![cfg_attr(feature = "library-test-kit", doc = "[The test kit]: crate::test_kit")]
+#![cfg_attr(not(feature = "library-test-kit"), doc = "[The test kit]: #features")]
 // On docs.rs, each item says which feature it needs.
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
@@ -149,6 +178,7 @@ pub mod rdb {
 /// Compiles the examples in the README and the docs.
 #[cfg(all(doctest, feature = "runtime", feature = "router"))]
 #[doc = include_str!("../../README.md")]
+#[doc = include_str!("../../docs/tutorial.md")]
 #[doc = include_str!("../../docs/library.md")]
 #[doc = include_str!("../../docs/services.md")]
 #[doc = include_str!("../../docs/values.md")]
