@@ -7,7 +7,7 @@ x-node: &node
     SWIMRING_TOKEN: ${SWIMRING_TOKEN:?write it into .env}
     SWIMRING_SEED: swimring-0:7946,swimring-1:7946,swimring-2:7946
     SWIMRING_EXPECT: "3"
-    # A node stops serving without a majority. docs/guarantees.md has the limits, and says when to leave this out.
+    # A node stops serving without a majority. docs/consistency.md has the costs, and says when to leave this out.
     SWIMRING_MAJORITY: "true"
     # Values survive a stop of all nodes.
     SWIMRING_SAVE: /state/values

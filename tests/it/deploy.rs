@@ -21,7 +21,8 @@ fn files(folder: &Path) -> Vec<PathBuf> {
 
 fn deployment_files() -> Vec<PathBuf> {
     let mut files = files(&root().join("docs/deploy"));
-    files.push(root().join("docs/deploying.md"));
+    let guides = ["deploying.md", "installing.md", "kubernetes.md", "production.md", "systemd.md"];
+    files.extend(guides.map(|guide| root().join("docs").join(guide)));
     files
 }
 

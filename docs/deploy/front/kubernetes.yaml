@@ -1,5 +1,5 @@
 # Three pods, each with an instance of the application and a node. docs/front.md explains the order of stopping. Needs Kubernetes 1.30,
-# and the secret swimring-token of docs/deploying.md. It takes the place of the files in ../kubernetes.
+# and the secret swimring-token of docs/kubernetes.md. It takes the place of the files in ../kubernetes.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -72,7 +72,7 @@ spec:
             # The seeds and their number stay the same when you add pods.
             - { name: SWIMRING_SEED, value: "swimring-0.swimring:7946,swimring-1.swimring:7946,swimring-2.swimring:7946" }
             - { name: SWIMRING_EXPECT, value: "3" }
-            # A node stops serving without a majority. docs/guarantees.md has the limits, and says when to leave this out.
+            # A node stops serving without a majority. docs/consistency.md has the costs, and says when to leave this out.
             - { name: SWIMRING_MAJORITY, value: "true" }
             - { name: SWIMRING_METRICS, value: "[::]:7948" }
             # For an application that keeps its sessions at redis://127.0.0.1:6379. It needs no SWIMRING_SESSION_COOKIE then.

@@ -57,7 +57,7 @@ spec:
             # The seeds and their number stay the same when you add pods.
             - { name: SWIMRING_SEED, value: "swimring-0.swimring:7946,swimring-1.swimring:7946,swimring-2.swimring:7946" }
             - { name: SWIMRING_EXPECT, value: "3" }
-            # A node stops serving without a majority. docs/guarantees.md has the limits, and says when to leave this out.
+            # A node stops serving without a majority. docs/consistency.md has the costs, and says when to leave this out.
             - { name: SWIMRING_MAJORITY, value: "true" }
             # Replies wait for the disk, so that a power cut loses nothing. It needs the majority rule.
             - { name: SWIMRING_SAVE_SYNC, value: "true" }
@@ -106,5 +106,5 @@ spec:
     - metadata: { name: data }
       spec:
         accessModes: [ReadWriteOnce]
-        # docs/saving.md says how much room the saved values need.
+        # "Sizing" in docs/production.md says how much room the data files need.
         resources: { requests: { storage: 4Gi } }
