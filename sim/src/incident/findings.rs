@@ -176,10 +176,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_guarantees_name_each_rule() {
-        let guarantees = std::fs::read_to_string("../docs/guarantees.md").unwrap();
+    fn the_manual_describes_each_rule() {
+        let manual = std::fs::read_to_string("RULES.md").unwrap();
         for rule in Rule::ALL {
-            assert!(guarantees.contains(&format!("| `{rule}` |")), "{rule}");
+            assert!(manual.contains(&format!("| `{rule}` |")), "{rule}");
         }
     }
 }
