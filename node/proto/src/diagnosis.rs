@@ -17,6 +17,7 @@ mod deaths;
 mod effects;
 mod impairments;
 mod jobs;
+mod kinds;
 mod limits;
 mod live;
 mod load;
@@ -180,13 +181,13 @@ impl Survey {
 
 fn problem<T: AsRef<str>>(
     severity: Severity,
-    kind: &str,
+    kind: kinds::Kind<'_>,
     members: impl AsRef<[T]>,
     text: String,
     advice: &str,
 ) -> Problem {
     let members = members.as_ref().iter().map(|name| name.as_ref().to_owned()).collect();
-    Problem { severity, kind: kind.into(), members, text, advice: advice.into() }
+    Problem { severity, kind: kind.name().into(), members, text, advice: advice.into() }
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! What is wrong with the applications behind front doors.
 
-use super::{NO_MEMBERS, Problem, Severity, Survey, problem};
+use super::{NO_MEMBERS, Problem, Severity, Survey, kinds, problem};
 
 impl Survey {
     /// Instances that are unhealthy, and proxies without any instance.
@@ -14,13 +14,13 @@ impl Survey {
             if let Some(why) = &front.problem {
                 let text = format!("the application at {name} is ill, and {effect}: {why}");
                 let advice = "look at the application's log, and check --app and --app-health";
-                found.push(problem(severity, "app_ill", [name], text, advice));
+                found.push(problem(severity, kinds::APP_ILL, [name], text, advice));
             }
         }
         if !fronts.is_empty() && fronts.iter().all(|(_, front)| front.app.is_none()) {
             let text = "no member has an application, so the front doors answer 503".into();
             let advice = "give --app to the nodes beside the instances";
-            found.push(problem(Severity::Error, "no_app", NO_MEMBERS, text, advice));
+            found.push(problem(Severity::Error, kinds::NO_APP, NO_MEMBERS, text, advice));
         }
         found
     }

@@ -1,6 +1,6 @@
 //! Whether the values would fit into one member less, as they must during a rollout or after a crash.
 
-use super::{Problem, Severity, Survey, SurveyedMember, names, problem};
+use super::{Problem, Severity, Survey, SurveyedMember, kinds, names, problem};
 use crate::reserve::fill_without_largest;
 
 impl Survey {
@@ -17,7 +17,7 @@ impl Survey {
             names(&members)
         );
         let advice = "add a member, or raise --max-entries and --max-memory. Otherwise new values are refused while a member is away";
-        Some(problem(Severity::Warning, "no_reserve", &members, text, advice))
+        Some(problem(Severity::Warning, kinds::NO_RESERVE, &members, text, advice))
     }
 
     /// The fraction of its limits that a member would hold without the largest other one. `None` if it would get no more values.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use swimring_membership::Phase;
 
-use super::{Problem, Severity, Survey, duration, names, problem};
+use super::{Problem, Severity, Survey, duration, kinds, names, problem};
 use crate::member_report::MemberReport;
 
 /// A certificate that expires within this time is reported, or in the last tenth of its validity if that is shorter.
@@ -53,7 +53,13 @@ impl Survey {
                 "if you are exchanging the authority, add the new one ({fingerprint}) to ca.pem of {who}: no restart is needed. If not, \
                  renew the certificate with the old one"
             );
-            found.push(problem(Severity::Error, "authority_unknown", [signed, distrusted_by].concat(), text, &advice));
+            found.push(problem(
+                Severity::Error,
+                kinds::AUTHORITY_UNKNOWN,
+                [signed, distrusted_by].concat(),
+                text,
+                &advice,
+            ));
         }
         found
     }
@@ -76,7 +82,7 @@ impl Survey {
             } else {
                 "give all nodes the cluster's newest token or ca.pem. `swimring certs show` tells the CAs of each"
             };
-            problem(Severity::Error, "authority_outdated", &refused, text, advice)
+            problem(Severity::Error, kinds::AUTHORITY_OUTDATED, &refused, text, advice)
         })
     }
 
@@ -88,7 +94,7 @@ impl Survey {
             let text = format!("a node answers with another CA, perhaps {}", names(&dead));
             problem(
                 Severity::Warning,
-                "authority_outdated",
+                kinds::AUTHORITY_OUTDATED,
                 &dead,
                 text,
                 "give all nodes the cluster's newest token, or renew their certificates",
@@ -112,7 +118,7 @@ impl Survey {
         if by_step.len() > 1 {
             let text = format!("the CAs of {} differ from those of other members", names(fewest));
             let advice = format!("give all members the newest token or certificates before the next step ({details})");
-            return Some(problem(Severity::Warning, "authorities_differ", fewest, text, &advice));
+            return Some(problem(Severity::Warning, kinds::AUTHORITIES_DIFFER, fewest, text, &advice));
         }
         let signs_with_newest = self.basics().all(|(_, report)| report.trusts.last() == Some(&report.authority));
         let step = if signs_with_newest { 2 } else { 1 };
@@ -125,7 +131,7 @@ impl Survey {
         );
         // A node that is locked out does not know the step of its cluster.
         let is_replacing = trusted.len() > 1 && self.outdated_token().is_none();
-        is_replacing.then(|| problem(Severity::Note, "authority_replacing", fewest, text, &advice))
+        is_replacing.then(|| problem(Severity::Note, kinds::AUTHORITY_REPLACING, fewest, text, &advice))
     }
 
     pub(super) fn expiring_certificates(&self) -> Vec<Problem> {
@@ -136,10 +142,10 @@ impl Survey {
             let left_s = report.certificate_expires_s.saturating_sub(report.clock_ms / 1_000);
             if left_s == 0 {
                 let text = format!("the certificate of {name} has expired, and nobody connects to it");
-                found.push(problem(Severity::Error, "certificate", [name], text, advice));
+                found.push(problem(Severity::Error, kinds::CERTIFICATE, [name], text, advice));
             } else if left_s < EXPIRES_SOON_S.min(report.certificate_lasts_s / 10) {
                 let text = format!("the certificate of {name} expires in {}", duration(left_s));
-                found.push(problem(Severity::Warning, "certificate", [name], text, advice));
+                found.push(problem(Severity::Warning, kinds::CERTIFICATE, [name], text, advice));
             }
         }
         found

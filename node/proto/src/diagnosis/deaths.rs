@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{DEATH_IS_NEWS_S, Death, Problem, Severity, Survey, SurveyedMember, duration, names, problem};
+use super::{DEATH_IS_NEWS_S, Death, Problem, Severity, Survey, SurveyedMember, duration, kinds, names, problem};
 use crate::eligibility::Reason;
 
 impl Survey {
@@ -94,7 +94,13 @@ fn describe(deaths: &[&Death], severity: Severity, advice: &str) -> Problem {
         deaths.iter().flat_map(|death| &death.by).filter(|by| !members.contains(by)).collect();
     let by = if witnesses.is_empty() { "the others".into() } else { names(&Vec::from_iter(witnesses)) };
     let ago = duration(deaths.iter().map(|death| death.ago_s).min().unwrap_or_default());
-    problem(severity, "dead", &members, format!("{}: {by} got no answer {ago} ago", have_vanished(&members)), advice)
+    problem(
+        severity,
+        kinds::DEAD,
+        &members,
+        format!("{}: {by} got no answer {ago} ago", have_vanished(&members)),
+        advice,
+    )
 }
 
 #[cfg(test)]

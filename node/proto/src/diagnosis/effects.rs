@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Problem, Severity, Survey, duration, problem};
+use super::{Problem, Severity, Survey, duration, kinds, problem};
 use crate::member_report::EffectReport;
 
 /// An effect that has been due or failing for longer is reported, in seconds.
@@ -40,12 +40,12 @@ fn failed(name: &str, total: &Total<'_>) -> Option<Problem> {
     if failed > 0 {
         let text = format!("{} failed for good", effects_have(failed, name));
         let advice = "`swimring effects` lists the values and the reasons. Mend the cause and add --retry, or give up with --discard";
-        return Some(problem(Severity::Warning, "effects_failed", &total.members, text, advice));
+        return Some(problem(Severity::Warning, kinds::EFFECTS_FAILED, &total.members, text, advice));
     }
     (recent_failures > 0).then(|| {
         let text = format!("{} recently failed for good", effects_have(recent_failures, name));
         let advice = "a method of the application or an operator has handled that. `swimring events` has the ids";
-        problem(Severity::Note, "effects_handled", &total.members, text, advice)
+        problem(Severity::Note, kinds::EFFECTS_HANDLED, &total.members, text, advice)
     })
 }
 
@@ -58,13 +58,13 @@ fn delayed(name: &str, total: &Total<'_>) -> Option<Problem> {
         } else {
             "check that all members register the effect, and raise `Effect::at_once` if its handler is slow"
         };
-        return Some(problem(Severity::Warning, "effects_late", &total.members, text, advice));
+        return Some(problem(Severity::Warning, kinds::EFFECTS_LATE, &total.members, text, advice));
     }
     (failing > 0).then(|| {
         let text = format!("{} had an error, and will be tried again", effects_have(failing, name));
         problem(
             Severity::Note,
-            "effects_failing",
+            kinds::EFFECTS_FAILING,
             &total.members,
             text,
             "`swimring get --map MAP KEY` shows the errors of a value",

@@ -2,7 +2,7 @@
 
 use swimring_membership::{Fault, Impairment};
 
-use super::{Problem, Severity, Survey, SurveyedMember, problem};
+use super::{Problem, Severity, Survey, SurveyedMember, kinds, problem};
 
 impl Survey {
     pub(super) fn impairments(&self) -> impl Iterator<Item = Problem> {
@@ -17,7 +17,7 @@ impl Survey {
         let SurveyedMember { name, calls, .. } = member;
         let (kind, subject, state, remedy) = if impairment.fault == Fault::StuckRuntime {
             (
-                "runtime_stuck",
+                kinds::RUNTIME_STUCK,
                 "runtime",
                 "stuck",
                 "find the code that blocks its tokio workers, with a dump of its threads".into(),
@@ -26,7 +26,7 @@ impl Survey {
             let remedy = format!(
                 "allow UDP to and from {calls} in its firewall, and check --advertise-calls and that the MTU is at least 1,280"
             );
-            ("calls_unreachable", "port for calls", "blocked", remedy)
+            (kinds::CALLS_UNREACHABLE, "port for calls", "blocked", remedy)
         };
         let is_on_probation = impairment.is_ejected && member.answered && *name != self.me;
         let text = if is_on_probation {

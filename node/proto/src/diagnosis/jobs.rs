@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Problem, Severity, Survey, duration, names, problem};
+use super::{Problem, Severity, Survey, duration, kinds, names, problem};
 use crate::jobs::{JobReport, Trouble, newest_reports};
 
 /// A node that leaves waits for such a run anyway. A frequent job would otherwise block all restarts.
@@ -50,7 +50,7 @@ impl Survey {
             let members = Vec::from_iter(by_terms.into_values().flatten());
             found.push(problem(
                 Severity::Warning,
-                "offers_differ",
+                kinds::OFFERS_DIFFER,
                 members,
                 format!("members offer different work under the name {work}"),
                 &advice,
@@ -63,8 +63,14 @@ impl Survey {
 fn describe(job: &JobReport, trouble: Trouble) -> Option<Problem> {
     let name = &job.name;
     let since = |time: u64| duration(job.now_ms.saturating_sub(time) / 1_000);
+    let kind = match trouble {
+        Trouble::Unoffered => kinds::JOB_UNOFFERED,
+        Trouble::Hanging => kinds::JOB_HANGING,
+        Trouble::Late => kinds::JOB_LATE,
+        Trouble::Failed => kinds::JOB_FAILED,
+    };
     let warn = |member: Option<&String>, text, advice: &str| {
-        Some(problem(Severity::Warning, &format!("job_{}", trouble.name()), member.as_slice(), text, advice))
+        Some(problem(Severity::Warning, kind, member.as_slice(), text, advice))
     };
     match trouble {
         Trouble::Unoffered => warn(

@@ -1,6 +1,6 @@
 //! Limits of connections, streams and requests that are nearly reached.
 
-use super::{NEARLY_FULL, Problem, Severity, Survey, problem};
+use super::{NEARLY_FULL, Problem, Severity, Survey, kinds, problem};
 use crate::report::{ConnectionCounts, FILES, FrontReport, LONG_STREAMS};
 
 /// The fraction of its limit from which an application counts as nearly full. It refuses WebSockets from seven eighths on.
@@ -26,7 +26,7 @@ impl Survey {
                     "let clients share connections in pools and close idle ones, and spread them over all members",
                 ),
             };
-            problem(Severity::Warning, "connections", [name], text, advice)
+            problem(Severity::Warning, kinds::CONNECTIONS, [name], text, advice)
         });
         found.collect()
     }
@@ -41,7 +41,7 @@ impl Survey {
                     "the application at {name} is nearly full: it has {running} requests and WebSockets, and --app-max-requests is {max}"
                 );
                 let advice = "raise --app-max-requests, or add instances";
-                found.push(problem(Severity::Warning, "app_full", [name], text, advice));
+                found.push(problem(Severity::Warning, kinds::APP_FULL, [name], text, advice));
             }
         }
         found

@@ -1,7 +1,7 @@
 //! Actors that do not stop, do not start, fail, or refuse commands.
 
 use super::work::HANDOVER_MAX_S;
-use super::{Problem, Severity, Survey, duration, names, problem};
+use super::{Problem, Severity, Survey, duration, kinds, names, problem};
 use crate::member_report::{ActorTrouble, LiveReport, MemberReport, TroubleKind};
 
 /// A member whose first loads take so long stops a deploy. They would fail only after `Live::load_within`.
@@ -27,26 +27,26 @@ fn describe(member: &str, report: &MemberReport, trouble: &ActorTrouble) -> Opti
     let plural = if *count == 1 { "" } else { "s" };
     let (kind, text, advice) = match kind {
         TroubleKind::FailedLoad if !has_healthy_task(report, name) => (
-            "live_not_loading",
+            kinds::LIVE_NOT_LOADING,
             format!("all loads of {name} fail at {member}"),
             format!("check its settings and its database before you restart another member. The last failure: {last}"),
         ),
         TroubleKind::Undecodable => (
-            "live_undecodable",
+            kinds::LIVE_UNDECODABLE,
             format!("{member} could not decode {count} message{plural} of {name}"),
             format!(
                 "give new fields a default, and send a new variant only once all members know it. The last one: {last}"
             ),
         ),
         TroubleKind::Overload => (
-            "live_overloaded",
+            kinds::LIVE_OVERLOADED,
             format!("{member} has refused {count} command{plural} for busy actors of {name}"),
             format!(
                 "an actor runs one command at a time. Make them quicker, or save several together. The last one: {last}"
             ),
         ),
         TroubleKind::Cycle => (
-            "live_cycle",
+            kinds::LIVE_CYCLE,
             format!("{member} has refused {count} command{plural} of {name} to end a cycle of calls"),
             format!("let actors call in one direction, or reply before they call back. The last cycle: {last}"),
         ),
@@ -68,7 +68,7 @@ fn problems_of(member: &str, live: &LiveReport) -> Vec<Problem> {
     if live.overdue > 0 {
         let text = format!("{member} cannot stop {}", tasks(live.overdue as u64));
         warn(
-            "live_overdue",
+            kinds::LIVE_OVERDUE,
             text,
             "a task blocks its thread, and its key waits for it. Move blocking code to a thread of its own",
         );
@@ -77,12 +77,12 @@ fn problems_of(member: &str, live: &LiveReport) -> Vec<Problem> {
         && let Some(seconds @ FIRST_LOAD_MAX_S..) = live.loading_s
     {
         let text = format!("no load of {} has ended at {member} for {}", live.name, duration(seconds));
-        warn("live_not_loading", text, "check that its database answers before you restart another member");
+        warn(kinds::LIVE_NOT_LOADING, text, "check that its database answers before you restart another member");
     }
     if live.stuck > 0 {
         let text = format!("{} at {member} took no command in the last 30 s", tasks(live.stuck as u64));
         warn(
-            "live_stuck",
+            kinds::LIVE_STUCK,
             text,
             "a task waits for something, and its callers wait for it. Give its queries and calls a timeout",
         );
@@ -90,7 +90,7 @@ fn problems_of(member: &str, live: &LiveReport) -> Vec<Problem> {
     if let Some(why) = &live.last_failure {
         let text = format!("{} failed at {member}", tasks(live.failed));
         warn(
-            "live_failing",
+            kinds::LIVE_FAILING,
             text,
             &format!("the next command for a key starts its task again. The last failure: {why}"),
         );
@@ -98,10 +98,14 @@ fn problems_of(member: &str, live: &LiveReport) -> Vec<Problem> {
     if live.waited_s > HANDOVER_MAX_S {
         let text = format!("{member} has waited {} to start {}", duration(live.waited_s), tasks(live.waiting as u64));
         if live.waits_for.is_empty() {
-            warn("live_waiting", text, "all turns to load are taken. Check the database, or raise `Live::at_once`");
+            warn(
+                kinds::LIVE_WAITING,
+                text,
+                "all turns to load are taken. Check the database, or raise `Live::at_once`",
+            );
         } else {
             warn(
-                "live_waiting",
+                kinds::LIVE_WAITING,
                 text,
                 &format!("check that it reaches {}, and that no task is still stopping there", names(&live.waits_for)),
             );
@@ -110,7 +114,7 @@ fn problems_of(member: &str, live: &LiveReport) -> Vec<Problem> {
     if live.running + live.waiting + live.loading + live.stopping >= live.tasks_max {
         let text = format!("{member} has reached its limit of {}", tasks(live.tasks_max as u64));
         warn(
-            "live_full",
+            kinds::LIVE_FULL,
             text,
             "it refuses commands for further keys. Add members, raise `Live::at_most`, or lower `Live::idle_after`",
         );

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Problem, Severity, Survey, SurveyedMember, problem};
+use super::{Problem, Severity, Survey, SurveyedMember, kinds, problem};
 use crate::member_report::{HotKey, Load};
 
 /// A member is busy from this multiple of its fair rate.
@@ -85,7 +85,7 @@ fn note(&Measured { member, load, .. }: &Measured<'_>, mean_per_s: f64, fair_per
         "no single key causes this. If the member is too busy, give it a smaller share of the keys: lower its weight or raise those of \
          the others, with `swimring weigh` and --weight"
     };
-    problem(Severity::Note, "uneven_load", [name], text, advice)
+    problem(Severity::Note, kinds::UNEVEN_LOAD, [name], text, advice)
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
-use super::{DEATH_IS_NEWS_S, Problem, Severity, Survey, duration, names, problem};
+use super::{DEATH_IS_NEWS_S, Problem, Severity, Survey, duration, kinds, names, problem};
 use crate::report::{DeathImpact, SetAside};
 
 /// For how many seconds lost writes are a warning, and then a note.
@@ -56,7 +56,7 @@ impl Survey {
                  it only adds absent keys. Then remove the files *.{suffix} in that directory; the node never does",
                 shell_word(path)
             );
-            problem(Severity::Warning, "files_set_aside", [name], text, &advice)
+            problem(Severity::Warning, kinds::FILES_SET_ASIDE, [name], text, &advice)
         };
         sets.map(describe).collect()
     }
@@ -71,13 +71,13 @@ impl Survey {
             let text = format!("writes that only {who} had may be lost (noticed {ago} ago)");
             let advice = "a crash of all nodes with a key costs its last second, unless they run with --save-sync; lost files and \
                           `swimring data give-up` can cost all its writes";
-            return Some(problem(Severity::Warning, "values_lost", &members, text, advice));
+            return Some(problem(Severity::Warning, kinds::VALUES_LOST, &members, text, advice));
         }
         let text = format!("the values that only {who} had are lost (noticed {ago} ago)");
         let advice = "store again what is absent, if you can; --save, --copies 2, and a --zone for each machine or rack make this less likely";
         // A cluster without any value has probably had none to lose.
         let severity = if self.has_values() { Severity::Warning } else { Severity::Note };
-        Some(problem(severity, "values_lost", &members, text, advice))
+        Some(problem(severity, kinds::VALUES_LOST, &members, text, advice))
     }
 
     /// The members, and the addresses of the silent seeds, that may have missing values.
@@ -102,7 +102,7 @@ impl Survey {
             let text = format!("values may be missing: the cluster began without its seeds at {}", names(&lost));
             let advice = "start these seeds, or open the network to them. If they are gone for good, remove them from the seeds, \
                           and run `swimring data give-up`";
-            return Some(problem(Severity::Warning, "gaps", &lost, text, advice));
+            return Some(problem(Severity::Warning, kinds::GAPS, &lost, text, advice));
         }
         let running =
             Vec::from_iter(self.saving().map(|(name, _)| name).filter(|name| lost.iter().any(|lost| lost == name)));
@@ -115,12 +115,12 @@ impl Survey {
             let advice = "restart these nodes one at a time on their volumes. If they are back on these already, \
                           restart them on the directories that they used in between. \
                           Only if no better files exist, go on from the present ones with `swimring data resume`";
-            return Some(problem(Severity::Warning, "gaps", &lost, text, advice));
+            return Some(problem(Severity::Warning, kinds::GAPS, &lost, text, advice));
         }
         let text = format!("the values of some keys may be missing: they were only at {}", names(&lost));
         let advice = "do not restart those that still run, and start the others, with their files if they save. Until then such keys read as absent, or are refused \
                       with --majority. If the members or their files are lost for good, run `swimring data give-up`";
-        Some(problem(Severity::Warning, "gaps", &lost, text, advice))
+        Some(problem(Severity::Warning, kinds::GAPS, &lost, text, advice))
     }
 
     pub(super) fn lost_writes(&self) -> Option<Problem> {
@@ -137,6 +137,6 @@ impl Survey {
                       To keep both sides from writing, start all nodes with --majority; \
                       to keep the writes of both, give the map a merge function";
         let severity = if ago_s < LOST_WRITES_WARN_S { Severity::Warning } else { Severity::Note };
-        Some(problem(severity, "lost_writes", Vec::from_iter(losses.map(|(name, _)| name)), text, advice))
+        Some(problem(severity, kinds::LOST_WRITES, Vec::from_iter(losses.map(|(name, _)| name)), text, advice))
     }
 }

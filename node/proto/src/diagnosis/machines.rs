@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Problem, Severity, Survey, duration, names, problem};
+use super::{Problem, Severity, Survey, duration, kinds, names, problem};
 use crate::report::Finding;
 
 /// A clock that differs from the median by more than this is reported.
@@ -35,7 +35,7 @@ impl Survey {
             let (severity, advice) = severity_and_advice(&first.kind);
             let text =
                 format!("{}: {}, {} ago", names(&members), first.text, duration(first.for_s.unwrap_or_default()));
-            found.push(problem(severity, &first.kind, &members, text, advice));
+            found.push(problem(severity, kinds::of_finding(first), &members, text, advice));
         }
         found
     }
@@ -60,7 +60,7 @@ impl Survey {
             let by = duration(if seconds < 120 { seconds } else { (seconds + 30) / 60 * 60 });
             let text = format!("the clock of {name} is {by} {side} the others");
             let advice = "let NTP set it: certificates and EXPIREAT depend on it";
-            found.push(problem(Severity::Warning, "clock", [name], text, advice));
+            found.push(problem(Severity::Warning, kinds::CLOCK, [name], text, advice));
         }
         found
     }
@@ -82,7 +82,7 @@ impl Survey {
             let text = format!("{who} {verb} another --preset: it probes every {own} s, the others every {usual} s");
             found.push(problem(
                 Severity::Warning,
-                "preset",
+                kinds::PRESET,
                 &members,
                 text,
                 "restart with the same preset on all members",

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::survey::Survey;
-use super::{Problem, Severity, names, problem};
+use super::{Problem, Severity, kinds, names, problem};
 use crate::eligibility::Reason;
 use crate::majority::{EXPECTED_FOR_SEEDS, RefusedVoters};
 use crate::member_report::{EpochsReport, MajorityReport};
@@ -30,7 +30,7 @@ impl Survey {
             0 if self.reports().any(|(_, report)| !report.awaited_seeds.is_empty()) => return None,
             0 => problem(
                 Severity::Error,
-                "no_majority",
+                kinds::NO_MAJORITY,
                 &lacking,
                 format!(
                     "no keys are served at {who}: a new cluster begins once more than half of --expect are there, and most seeds"
@@ -40,7 +40,7 @@ impl Survey {
             ),
             voters => problem(
                 Severity::Error,
-                "no_majority",
+                kinds::NO_MAJORITY,
                 &lacking,
                 format!(
                     "no keys are served at {who}: no majority of the {voters} voters is reachable from there{remark}"
@@ -69,7 +69,7 @@ impl Survey {
             "save what the second cluster has taken with `swimring data export` there, and restart {serving} on the volumes of the \
              first one. If you have replaced that cluster on purpose, restart {waiting} with an empty --state directory instead"
         );
-        Some(problem(Severity::Error, "second_cluster", &first, text, &advice))
+        Some(problem(Severity::Error, kinds::SECOND_CLUSTER, &first, text, &advice))
     }
 
     pub(super) fn refused_resets(&self) -> Option<Problem> {
@@ -85,7 +85,7 @@ impl Survey {
             format!("the voters have refused the `majority reset` at {}: they still had their majority", names(&reset));
         let advice = "the cluster keeps the majority's writes, and not those that the reset nodes have taken since. These nodes \
                       join again by themselves; restart any that runs 0.1.4 with empty --state and --save directories";
-        Some(problem(Severity::Warning, "reset_refused", &reset, text, advice))
+        Some(problem(Severity::Warning, kinds::RESET_REFUSED, &reset, text, advice))
     }
 
     /// Of the members that may own keys. `None`: it has no store, lacks the rule, or runs 0.1.3 or earlier.
@@ -144,7 +144,7 @@ impl Survey {
         };
         Some(problem(
             Severity::Warning,
-            "not_linearizable",
+            kinds::NOT_LINEARIZABLE,
             members,
             format!("keys are not linearizable yet: {why}"),
             advice,
@@ -156,8 +156,9 @@ impl Survey {
         with(true).next()?;
         let without = Vec::from_iter(with(false).map(|(name, _)| name));
         let text = || format!("a power cut can still lose writes: --save-sync is off at {}", names(&without));
-        (!without.is_empty())
-            .then(|| problem(Severity::Warning, "sync_off", &without, text(), "restart these members with --save-sync"))
+        (!without.is_empty()).then(|| {
+            problem(Severity::Warning, kinds::SYNC_OFF, &without, text(), "restart these members with --save-sync")
+        })
     }
 
     pub(super) fn low_expectation(&self) -> Option<Problem> {
@@ -167,7 +168,7 @@ impl Survey {
             self.obeying().filter(|(_, report)| report.expected.is_some_and(|expected| expected < EXPECTED_FOR_SEEDS));
         let low = Vec::from_iter(low.map(|(name, _)| name));
         (voters >= EXPECTED_FOR_SEEDS && !low.is_empty()).then(|| {
-            problem(Severity::Note, "expect_low", low, text, &format!("start all nodes with --expect {voters}"))
+            problem(Severity::Note, kinds::EXPECT_LOW, low, text, &format!("start all nodes with --expect {voters}"))
         })
     }
 
@@ -183,6 +184,6 @@ impl Survey {
         let text =
             format!("both sides of a partition may still go on: the majority rule is off at {}", names(&without));
         let advice = "restart these members with --majority, on 0.1.3 or later";
-        Some(problem(Severity::Warning, "majority_rule_off", &without, text, advice))
+        Some(problem(Severity::Warning, kinds::MAJORITY_RULE_OFF, &without, text, advice))
     }
 }

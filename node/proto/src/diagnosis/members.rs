@@ -2,7 +2,9 @@
 
 use swimring_membership::Phase;
 
-use super::{Difference, NO_MEMBERS, Problem, Severity, Survey, SurveyedMember, ViewGroup, duration, names, problem};
+use super::{
+    Difference, NO_MEMBERS, Problem, Severity, Survey, SurveyedMember, ViewGroup, duration, kinds, names, problem,
+};
 use crate::eligibility::Reason;
 
 /// Most differences between two views that a sentence lists.
@@ -17,7 +19,7 @@ impl Survey {
         let text = format!("{present} of {} expected members are here", self.expected);
         vec![problem(
             Severity::Error,
-            "missing",
+            kinds::MISSING,
             NO_MEMBERS,
             text,
             "start those that do not run, repair the network to those that do, or change --expect",
@@ -36,14 +38,14 @@ impl Survey {
         let text = format!("{} cannot join, and will begin no second cluster: refused by {seeds}", names(&members));
         let advice = "keep the running nodes. Give the new ones the same token or CA and ring settings, and check the clocks. If such \
                       an address now belongs to another cluster, remove it from the seeds";
-        Some(problem(Severity::Error, "seed_refuses", &members, text, advice))
+        Some(problem(Severity::Error, kinds::SEED_REFUSES, &members, text, advice))
     }
 
     pub(super) fn joining(&self) -> Vec<Problem> {
         if let Some((_, report)) = self.reports().find(|(_, report)| !report.awaited_seeds.is_empty()) {
             let text = format!("the new nodes wait for silent seeds: {}", names(&report.awaited_seeds));
             let advice = "start these seeds, or open the network to them. They may have a cluster, so the nodes wait 30 s before they begin their own";
-            return vec![problem(Severity::Error, "joining", NO_MEMBERS, text, advice)];
+            return vec![problem(Severity::Error, kinds::JOINING, NO_MEMBERS, text, advice)];
         }
         // A member without a majority is in the phase of a joiner.
         if self.has_lost_majority() {
@@ -60,7 +62,7 @@ impl Survey {
         }
         if self.members.iter().all(SurveyedMember::is_starting) {
             let text = "no member takes keys yet: all of them are still joining".into();
-            return vec![problem(Severity::Error, "joining", NO_MEMBERS, text, "this should take a few seconds")];
+            return vec![problem(Severity::Error, kinds::JOINING, NO_MEMBERS, text, "this should take a few seconds")];
         }
         self.slow_starts()
     }
@@ -72,7 +74,7 @@ impl Survey {
             return Vec::new();
         }
         let text = format!("{} gives up its keys: it is cordoned or leaving", names(&draining));
-        vec![problem(Severity::Note, "draining", &draining, text, "`swimring uncordon` makes it take keys again")]
+        vec![problem(Severity::Note, kinds::DRAINING, &draining, text, "`swimring uncordon` makes it take keys again")]
     }
 
     pub(super) fn views(&self) -> Vec<Problem> {
@@ -95,13 +97,19 @@ fn waits_for_its_cluster(member: &SurveyedMember) -> Problem {
         text += &format!(" ({why}");
     }
     if member.report.majority.is_some_and(|majority| majority.has_majority && majority.voters == 1) {
-        return problem(Severity::Error, "joining", [name], text, "wait: the only voter continues alone within 30 s");
+        return problem(
+            Severity::Error,
+            kinds::JOINING,
+            [name],
+            text,
+            "wait: the only voter continues alone within 30 s",
+        );
     }
     let advice = format!(
         "start the other members. If they run, correct --seed, the firewalls, the certificate or the token. If they are lost for good, \
          start a new node with the same --seed as {name}: the two begin anew within 30 s"
     );
-    problem(Severity::Error, "joining", [name], text, &advice)
+    problem(Severity::Error, kinds::JOINING, [name], text, &advice)
 }
 
 fn differing_view(group: &ViewGroup, usual: &ViewGroup) -> Problem {
@@ -123,5 +131,5 @@ fn differing_view(group: &ViewGroup, usual: &ViewGroup) -> Problem {
     }
     let advice =
         format!("if this lasts for a minute, check the network between the members, and read the log of {who}");
-    problem(Severity::Error, "view_differs", &group.members, text, &advice)
+    problem(Severity::Error, kinds::VIEW_DIFFERS, &group.members, text, &advice)
 }

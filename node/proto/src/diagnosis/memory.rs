@@ -1,6 +1,6 @@
 //! Members whose stores can outgrow the memory that their cgroups allow.
 
-use super::{Problem, Severity, Survey, names, problem};
+use super::{Problem, Severity, Survey, kinds, names, problem};
 use crate::member_report::Memory;
 
 impl Survey {
@@ -17,7 +17,7 @@ impl Survey {
             memory.limit_bytes >> 20,
         );
         let advice = "lower --max-memory and --max-entries, or raise the memory limit of the container or unit, and restart the node";
-        Some(problem(Severity::Warning, "memory_limit", &members, text, advice))
+        Some(problem(Severity::Warning, kinds::MEMORY_LIMIT, &members, text, advice))
     }
 }
 

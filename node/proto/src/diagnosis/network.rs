@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use swimring_membership::State;
 
-use super::{Problem, Severity, Survey, SurveyedMember, names, problem};
+use super::{Problem, Severity, Survey, SurveyedMember, kinds, names, problem};
 
 /// For each member, the members that cannot reach it.
 type UnreachedBy<'a> = BTreeMap<&'a str, BTreeSet<&'a str>>;
@@ -28,7 +28,7 @@ impl Survey {
         let text = format!("{} do not answer: they may have crashed, or be cut off from {}", names(&suspects), self.me);
         let advice = "ask one of them too. If they still run, repair the network, and restart none";
         let others = silent.filter(|member| member.state != State::Suspect).map(|member| self.explain_silence(member));
-        [problem(Severity::Error, "silent", &suspects, text, advice)].into_iter().chain(others).collect()
+        [problem(Severity::Error, kinds::SILENT, &suspects, text, advice)].into_iter().chain(others).collect()
     }
 
     fn explain_silence(&self, member: &SurveyedMember) -> Problem {
@@ -42,10 +42,16 @@ impl Survey {
         let cannot = names(&cannot);
         if member.state == State::Suspect {
             let text = format!("{name} does not answer: {cannot} {get} nothing from it, and it may be dead");
-            problem(Severity::Error, "silent", [name], text, "wait a few seconds: it will answer or be declared dead")
+            problem(
+                Severity::Error,
+                kinds::SILENT,
+                [name],
+                text,
+                "wait a few seconds: it will answer or be declared dead",
+            )
         } else if self.is_late(member) {
             let text = format!("{name} can be reached, but answers too late to say how it is");
-            problem(Severity::Note, "late", [name], text, "ask again; if this lasts, its machine is overloaded")
+            problem(Severity::Note, kinds::LATE, [name], text, "ask again; if this lasts, its machine is overloaded")
         } else if can.is_empty() {
             let share = if member.share < 0.01 {
                 "some".into()
@@ -59,10 +65,16 @@ impl Survey {
                 "ask again in 15 s, when a crash or a stuck runtime would be known. Otherwise open UDP port {calls} in its \
                  firewall, or check --advertise-calls"
             );
-            problem(Severity::Error, "calls_unreachable", [name], text, &advice)
+            problem(Severity::Error, kinds::CALLS_UNREACHABLE, [name], text, &advice)
         } else {
             let text = format!("{cannot} cannot reach {name} for calls at {calls}, but {} can", names(&can));
-            problem(Severity::Error, "path_broken", [name], text, "check firewalls and routes between these machines")
+            problem(
+                Severity::Error,
+                kinds::PATH_BROKEN,
+                [name],
+                text,
+                "check firewalls and routes between these machines",
+            )
         }
     }
 
@@ -89,7 +101,7 @@ impl Survey {
             let mut members = vec![name];
             members.extend(by);
             let advice = "allow UDP between these machines, for both ports of each member";
-            found.push(problem(Severity::Warning, "path_broken", &members, text, advice));
+            found.push(problem(Severity::Warning, kinds::PATH_BROKEN, &members, text, advice));
         }
         found
     }
@@ -106,7 +118,7 @@ impl Survey {
         for SurveyedMember { name, calls, .. } in self.members.iter().filter(|member| is_loopback(member)) {
             let text = format!("{name} cannot be reached from other machines: it advertises {calls}");
             let advice = "set --advertise to an address that leads other machines to it";
-            found.push(problem(Severity::Error, "loopback", [name], text, advice));
+            found.push(problem(Severity::Error, kinds::LOOPBACK, [name], text, advice));
         }
         found
     }

@@ -2,7 +2,7 @@
 
 use swimring_membership::Phase;
 
-use super::{Problem, Severity, Survey, SurveyedMember, problem};
+use super::{Problem, Severity, Survey, SurveyedMember, kinds, problem};
 use crate::eligibility::{Diagnosis, Reason, Wording};
 
 /// A member that has not joined after this many seconds needs help.
@@ -56,8 +56,9 @@ impl SurveyedMember {
         self.report.basics.as_ref().map_or(0, |report| report.uptime_s)
     }
 
-    fn problem(&self, Wording { kind, predicate, advice }: Wording) -> Problem {
-        problem(Severity::Error, kind, [&self.name], format!("{} {predicate}", self.name), advice)
+    fn problem(&self, wording: Wording) -> Problem {
+        let text = format!("{} {}", self.name, wording.predicate);
+        problem(Severity::Error, kinds::of_reason(wording), [&self.name], text, wording.advice)
     }
 }
 

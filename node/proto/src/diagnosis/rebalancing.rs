@@ -2,7 +2,7 @@
 
 use swimring_membership::Phase;
 
-use super::{Problem, Severity, Survey, SurveyedMember, names, problem};
+use super::{Problem, Severity, Survey, SurveyedMember, kinds, names, problem};
 use crate::rebalancing::Rebalancing;
 
 const ADVICE: &str = "wait before you restart another member";
@@ -34,7 +34,7 @@ impl Survey {
                 _ => "replicates its values before it leaves",
             };
             let text = format!("{} {activity}: {}", member.name, member.prefill()?);
-            Some(problem(Severity::Note, "prefilling", [&member.name], text, ADVICE))
+            Some(problem(Severity::Note, kinds::PREFILLING, [&member.name], text, ADVICE))
         });
         notes.collect()
     }
@@ -48,7 +48,7 @@ impl Survey {
         let progress = self.rebalancing().filter(|progress| !progress.prefills);
         let progress = progress.map(|progress| format!(": {progress}")).unwrap_or_default();
         let text = format!("values move, or get their copies, at {}{progress}", names(&moving));
-        Some(problem(Severity::Note, "moving", &moving, text, ADVICE))
+        Some(problem(Severity::Note, kinds::MOVING, &moving, text, ADVICE))
     }
 }
 

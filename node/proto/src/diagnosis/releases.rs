@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use swimring_membership::{Formats, Phase};
 
-use super::{NO_MEMBERS, Problem, Severity, Survey, SurveyedMember, names, problem};
+use super::{NO_MEMBERS, Problem, Severity, Survey, SurveyedMember, kinds, names, problem};
 
 /// What 0.1.1 and 0.1.2 report as their release.
 const UNNUMBERED: &str = "0.1.0";
@@ -37,7 +37,7 @@ impl Survey {
         }
         let groups = members_by_release.iter().map(|(release, members)| format!("{release} on {}", names(members)));
         let text = format!("members run different releases: {}", groups.collect::<Vec<_>>().join("; "));
-        Some(problem(Severity::Note, "releases", NO_MEMBERS, text, "finish the upgrade"))
+        Some(problem(Severity::Note, kinds::RELEASES, NO_MEMBERS, text, "finish the upgrade"))
     }
 }
 

@@ -1,6 +1,6 @@
 //! Members whose disks are slow, and what that costs.
 
-use super::{Problem, Severity, Survey, duration, problem};
+use super::{Problem, Severity, Survey, duration, kinds, problem};
 use crate::member_report::{MemberReport, SlowDisk};
 
 /// A disk that has not taken a change after this many seconds is slow.
@@ -25,7 +25,7 @@ fn slow_disk(name: &str, report: &MemberReport) -> Option<Problem> {
         }
         _ => "give it a faster disk; a power cut now loses more than a second",
     };
-    Some(problem(Severity::Warning, "slow_disk", [name], format!("the disk of {name} is slow: {symptom}"), advice))
+    Some(problem(Severity::Warning, kinds::SLOW_DISK, [name], format!("the disk of {name} is slow: {symptom}"), advice))
 }
 
 fn describe(SlowDisk { holds, directory, write_ms }: &SlowDisk) -> String {

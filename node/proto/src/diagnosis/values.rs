@@ -1,6 +1,6 @@
 //! What is wrong with the values of a cluster: those that died with members, copies that are missing, disks, and full stores.
 
-use super::{NEARLY_FULL, Problem, Severity, Survey, duration, names, problem};
+use super::{NEARLY_FULL, Problem, Severity, Survey, duration, kinds, names, problem};
 use crate::report::{DataCounts, Report, SavingReport};
 
 impl Survey {
@@ -43,7 +43,7 @@ impl Survey {
                  only they have are missing then",
             ),
         };
-        vec![problem(Severity::Error, "awaiting_nodes", &waiting.awaited, text, advice)]
+        vec![problem(Severity::Error, kinds::AWAITING_NODES, &waiting.awaited, text, advice)]
     }
 
     /// Disks that fail, files that were damaged, and nodes that save nothing while others do.
@@ -58,7 +58,7 @@ impl Survey {
                 let meanwhile = if syncs { "has given up its keys" } else { "serves them from memory" };
                 let text = format!("{name} has not saved its values for {behind}, and {meanwhile} ({why})");
                 let advice = "free space, or repair the disk or its rights; the node tries again by itself. Until then, do not stop all nodes";
-                found.push(problem(Severity::Error, "not_saved", [name], text, advice));
+                found.push(problem(Severity::Error, kinds::NOT_SAVED, [name], text, advice));
             }
             if saving.damaged_bytes > 0 {
                 let text = format!(
@@ -67,7 +67,7 @@ impl Survey {
                 );
                 found.push(problem(
                     Severity::Note,
-                    "damaged_files",
+                    kinds::DAMAGED_FILES,
                     [name],
                     text,
                     "check its disk; the copies at other nodes replace what was lost",
@@ -82,7 +82,7 @@ impl Survey {
             let text = format!("some nodes save their values, but not {}", names(&unsaved));
             found.push(problem(
                 Severity::Warning,
-                "saved_in_part",
+                kinds::SAVED_IN_PART,
                 &unsaved,
                 text,
                 "give --save to all nodes, or a stop of all may lose values",
@@ -98,7 +98,7 @@ impl Survey {
             let full = part(data.entries, data.entries_max).max(part(data.bytes, data.bytes_max));
             let text = format!("the store of {name} is {:.0} % full", full * 100.0);
             let advice = "add members, or raise --max-entries and --max-memory; a full store refuses new values";
-            (full >= NEARLY_FULL).then(|| problem(Severity::Warning, "store_full", [name], text, advice))
+            (full >= NEARLY_FULL).then(|| problem(Severity::Warning, kinds::STORE_FULL, [name], text, advice))
         });
         found.collect()
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Problem, Severity, Survey, duration, names, problem};
+use super::{Problem, Severity, Survey, duration, kinds, names, problem};
 use crate::member_report::WorkReport;
 
 /// A handover that takes longer than this is reported, in seconds.
@@ -45,7 +45,7 @@ impl Survey {
             let text = format!("{} failed at {} within the last minute", shards_of(work, &shards), names(&members));
             let advice =
                 "a task that ends by itself is started again after a pause. The member's log says why it has ended";
-            found.push(problem(Severity::Warning, "work_failing", &members, text, advice));
+            found.push(problem(Severity::Warning, kinds::WORK_FAILING, &members, text, advice));
         }
         found
     }
@@ -55,7 +55,7 @@ impl Survey {
             let text = format!("{member} leaves {} to other members, because it kept failing there", work.name);
             problem(
                 Severity::Note,
-                "work_declined",
+                kinds::WORK_DECLINED,
                 [member],
                 text,
                 "its log says why. It tries several shards again after 10 s to 10 min, and a singleton when no other member takes it",
@@ -78,7 +78,7 @@ fn overdue(member: &str, work: &WorkReport) -> Option<Problem> {
     let shards = shards_of(&work.name, &work.overdue);
     let text = format!("{member} has not stopped {shards} in time, so the next owner cannot start");
     let advice = "the task blocks its thread, or `swimring run` is paused. Move blocking code to a thread of its own. If the task does not end, restart the member";
-    Some(problem(Severity::Warning, "work_overdue", [member], text, advice))
+    Some(problem(Severity::Warning, kinds::WORK_OVERDUE, [member], text, advice))
 }
 
 fn waiting(member: &str, work: &WorkReport) -> Option<Problem> {
@@ -93,7 +93,7 @@ fn waiting(member: &str, work: &WorkReport) -> Option<Problem> {
     }
     let advice = "a member agrees once its own task for the shard has ended. Check that these members reach each other, and that no task \
                   is still stopping";
-    Some(problem(Severity::Warning, "work_waiting", [member], text, advice))
+    Some(problem(Severity::Warning, kinds::WORK_WAITING, [member], text, advice))
 }
 
 /// `shard 3 of orders`, or `shards 0-3, 7 of orders`.
