@@ -29,7 +29,7 @@ tests:
           - exp_labels: { job: swimring, instance: c, severity: warning }
             exp_annotations:
               summary: "The Swimring node at c does not answer."
-              runbook: "Run `swimring status` at another node. If the machine is lost, replace it as docs/deploying.md says."
+              runbook: "Run `swimring status` on another node. Start the node if its process has ended, or replace it if its machine is lost. See docs/runbook.md#dead"
       - { eval_time: 7m, alertname: SwimringClusterSplit }
       - { eval_time: 15m, alertname: SwimringClusterSplit }
       - { eval_time: 7m, alertname: SwimringCallsFail }

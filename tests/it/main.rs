@@ -7,6 +7,7 @@ mod deploy;
 mod golden;
 mod reference;
 mod releases;
+mod runbook;
 mod scenarios;
 
 use std::path::{Path, PathBuf};
