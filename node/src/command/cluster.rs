@@ -18,7 +18,7 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::de::DeserializeOwned;
 use swimring::proto::diagnosis::Severity;
 use swimring::server::admin::AdminAddress;
-use swimring::server::overview::{ClusterEvent, Events, Explanation, MemberStatus, Plan, Status};
+use swimring::server::overview::{DescribedEvent, Events, Explanation, MemberStatus, Plan, Status};
 use swimring_proto::member_report::MemberReport;
 
 use self::members::Earlier;
@@ -168,7 +168,7 @@ impl Endpoint {
             show_problems(&overview, is_healthy);
             outln!("");
             outln!("cluster {}, as {} sees it at {}", overview.cluster, overview.own, overview.at);
-            show_lines(members::table(&overview.members, None));
+            show_lines(members::table(&overview.members, &overview.problems, None));
             show_lines(front::table(front::proxies(&overview.members), &front::Rates::new()));
             show_lines(work::table(reports(&overview)));
             show_lines(live::table(reports(&overview)));
@@ -262,16 +262,16 @@ impl Endpoint {
                 if self.json {
                     show_json(&body);
                 } else {
-                    for event in &events.events {
-                        show_event(event);
+                    for event in events.events {
+                        show_event(&event.into());
                     }
                 }
                 return Ok(ExitCode::SUCCESS);
             }
-            for event in &events.events {
-                match serde_json::to_string(event) {
+            for event in events.events.into_iter().map(DescribedEvent::from) {
+                match serde_json::to_string(&event) {
                     Ok(line) if self.json => outln!("{line}"),
-                    _ => show_event(event),
+                    _ => show_event(&event),
                 }
             }
             if super::is_output_closed() {
@@ -419,7 +419,7 @@ fn show_top(now: &Snapshot, before: Option<&Snapshot>) {
     }
     clear();
     outln!("{}", plain(&now.overview.summary));
-    show_lines(members::table(&now.overview.members, earlier.as_ref()));
+    show_lines(members::table(&now.overview.members, &now.overview.problems, earlier.as_ref()));
     show_lines(front::table(proxies, &requests));
     show_lines(work::table(reports(&now.overview)));
     show_lines(live::table(reports(&now.overview)));
@@ -469,8 +469,8 @@ fn unbreakable_parts(text: &str) -> impl Iterator<Item = &str> {
     text.split(is_break).filter(|part| !part.is_empty())
 }
 
-fn show_event(event: &ClusterEvent) {
-    show_wrapped(&format!("{} {:<10} {:<9} ", event.at, event.node, event.kind), &event.text);
+fn show_event(DescribedEvent { event, sentence, .. }: &DescribedEvent) {
+    show_wrapped(&format!("{} {:<10} {:<9} ", event.at, event.node, event.kind), sentence);
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ mod compat;
 mod events;
 mod explain;
 mod plan;
+mod sentences;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,6 +30,8 @@ pub use self::compat::{MemberOverview, Overview};
 pub use self::events::{ClusterEvent, Events};
 pub use self::explain::Explanation;
 pub use self::plan::{Plan, PlannedShare};
+#[doc(hidden)]
+pub use self::sentences::DescribedEvent;
 use super::admin::{MemberLine, RingLines, member_lines, ring_lines};
 use crate::Swimring;
 

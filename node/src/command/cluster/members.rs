@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use swimring::proto::diagnosis::duration;
+use swimring::proto::diagnosis::{Problem, duration};
 use swimring::server::overview::MemberStatus;
 use swimring_runtime::options::numbers::readable;
 
@@ -60,7 +60,7 @@ pub(super) fn totals(members: &[MemberStatus]) -> BTreeMap<String, Totals> {
 }
 
 /// The lines of the table. Without `earlier`, it counts since each member's start.
-pub(super) fn table(members: &[MemberStatus], earlier: Option<&Earlier>) -> Vec<String> {
+pub(super) fn table(members: &[MemberStatus], problems: &[Problem], earlier: Option<&Earlier>) -> Vec<String> {
     let mut rows = Vec::new();
     for member in members {
         let mut counts = Totals::of(member);
@@ -73,8 +73,18 @@ pub(super) fn table(members: &[MemberStatus], earlier: Option<&Earlier>) -> Vec<
         rows.sort_by_key(Row::rank);
     }
     let has_rates = earlier.is_some();
-    let rows: Vec<_> = rows.iter().map(|row| row.cells(has_rates)).collect();
+    let mut rows: Vec<_> = rows.iter().map(|row| row.cells(has_rates)).collect();
+    // The view drops a dead member after about a minute, but its death remains a problem for a day.
+    let dead = problems.iter().filter(|problem| problem.kind == "dead").flat_map(|problem| &problem.members);
+    let dropped = dead.filter(|name| members.iter().all(|member| member.line.name != **name));
+    rows.extend(dropped.map(|name| cells_of_dropped(name)));
     table::lines(columns(has_rates), &rows)
+}
+
+/// The row of a dead member of which only the name is still known.
+fn cells_of_dropped(name: &str) -> [String; 13] {
+    let known = [name, "down", "-", "0.0%"];
+    std::array::from_fn(|column| known.get(column).copied().unwrap_or("-").into())
 }
 
 fn columns(has_rates: bool) -> [Column; 13] {
@@ -182,14 +192,14 @@ mod tests {
 
     #[test]
     fn load_is_a_total_then_a_rate_and_a_dash_for_earlier_releases() {
-        let first = table(&members(4_000, 1_500), None);
+        let first = table(&members(4_000, 1_500), &[], None);
         assert_eq!(
             Vec::from_iter(first.iter().map(|line| load_in(line))),
             [["SERVED", "CPU"], ["4000", "1.5 s"], ["-", "-"]]
         );
 
         let earlier = Earlier { totals: totals(&members(4_000, 1_500)), ago: Duration::from_secs(2) };
-        let next = table(&members(5_000, 4_500), Some(&earlier));
+        let next = table(&members(5_000, 4_500), &[], Some(&earlier));
         assert_eq!(
             Vec::from_iter(next.iter().map(|line| load_in(line))),
             [["SERVED/S", "CPU"], ["500", "150%"], ["-", "-"]]
@@ -197,9 +207,22 @@ mod tests {
     }
 
     #[test]
+    fn a_dead_member_has_one_row_before_and_after_the_view_drops_it() {
+        let death = json!([{ "severity": "error", "kind": "dead", "members": ["e"], "text": "", "advice": "" }]);
+        let problems: Vec<Problem> = serde_json::from_value(death).unwrap();
+        let mut dead = member("e");
+        dead.line.state = "down".into();
+        for members in [vec![member("a"), dead], vec![member("a")]] {
+            let lines = table(&members, &problems, None);
+            assert_eq!(lines.len(), 3);
+            assert!(lines[2].split_whitespace().take(2).eq(["e", "down"]));
+        }
+    }
+
+    #[test]
     fn a_large_cluster_shows_its_busiest_member_first() {
         let mut all = vec![member("idle"); MEMBERS_MAX];
         all.extend(members(1, 0));
-        assert!(table(&all, None)[1].starts_with("a "));
+        assert!(table(&all, &[], None)[1].starts_with("a "));
     }
 }

@@ -10,7 +10,7 @@ use swimring_proto::report::Entry;
 use swimring_runtime::host::timestamp;
 use swimring_runtime::telemetry::journal::unix_ms;
 
-use super::Overviews;
+use super::{DescribedEvent, Overviews};
 
 /// Most events in one answer.
 const EVENTS_MAX: usize = 1_000;
@@ -45,12 +45,22 @@ pub struct Events {
     pub events: Vec<ClusterEvent>,
 }
 
+/// [`Events`], with a sentence for each.
+#[derive(Serialize)]
+pub(super) struct DescribedEvents {
+    next: u64,
+    events: Vec<DescribedEvent>,
+}
+
 #[derive(Deserialize)]
 pub(super) struct After {
     after: Option<u64>,
 }
 
-pub(super) async fn serve(State(overviews): State<Overviews>, Query(After { after }): Query<After>) -> Json<Events> {
+pub(super) async fn serve(
+    State(overviews): State<Overviews>,
+    Query(After { after }): Query<After>,
+) -> Json<DescribedEvents> {
     let after = after.unwrap_or_else(|| unix_ms().saturating_sub(EVENTS_FOR.as_millis() as u64));
     let _turn = overviews.turn.lock().await;
     // Fetches earlier entries too, to recognise new ones that only repeat them.
@@ -64,7 +74,8 @@ pub(super) async fn serve(State(overviews): State<Overviews>, Query(After { afte
     drop_repeated(&mut entries);
     entries.retain(|(_, entry)| entry.at_ms > after);
     let events = entries.split_off(entries.len().saturating_sub(EVENTS_MAX));
-    Json(Events { next, events: events.into_iter().map(|(node, entry)| event_of(node, entry)).collect() })
+    let events = events.into_iter().map(|(node, entry)| event_of(node, entry).into()).collect();
+    Json(DescribedEvents { next, events })
 }
 
 /// The members that have noted one occurrence of an event.
