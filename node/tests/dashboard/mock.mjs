@@ -78,27 +78,29 @@ export class Cluster {
   history() {
     const { names, victim, self } = this;
     const events = [];
-    const add = (ago, node, kind, about, text) => events.push({ at: this.before(ago), node, kind, about, text });
     // The texts are log lines, as real nodes send them.
-    const notice = (ago, kind, about, text) => add(ago, self, kind, about, `${text} (name ${about}, address 10.0.0.2:7946)`);
+    const add = (ago, node, kind, about, text, sentence = text) => events.push({ at: this.before(ago), node, kind, about, text, sentence });
+    const own = (ago, name, kind, text, action) => add(ago, name, kind, name, text, `${name} ${action}`);
+    const notice = (ago, kind, about, text, action) =>
+      add(ago, self, kind, about, `${text} (name ${about}, address 10.0.0.2:7946)`, `${about} ${action}`);
     const second = names[1 % names.length];
     names.forEach((name, i) => {
       const ago = 90_000 + (names.length - i) * 40;
-      add(ago, name, 'joined', name, `this node is in its cluster (members ${i + 1})`);
-      add(ago - 4, name, 'ready', name, 'other members can dial this node, or there are no others');
+      own(ago, name, 'joined', `this node is in its cluster (members ${i + 1})`, 'joined');
+      own(ago - 4, name, 'ready', 'other members can dial this node, or there are no others', 'became ready for keys');
     });
-    add(4_000, second, 'draining', second, 'this node is cordoned: it gives up its keys');
-    add(3_999, second, 'ready', second, 'this node takes keys again');
-    notice(3_998, 'down', second, 'the process of a member has ended without leaving');
-    notice(3_998, 'joined', second, 'a member is alive again, with a new process');
-    add(3_998, second, 'joined', second, `this node is in its cluster (members ${names.length})`);
-    notice(3_995, 'left', second, 'a member has left');
-    notice(3_990, 'joined', second, 'a member is alive');
-    if (this.situation === 'dead') notice(128, 'down', victim, 'a member is down');
-    if (this.situation === 'ejected') add(20, victim, 'problem', null, 'this node has given up its keys');
+    own(4_000, second, 'draining', 'this node is cordoned: it gives up its keys', 'got cordoned');
+    own(3_999, second, 'ready', 'this node takes keys again', 'resumed taking keys');
+    notice(3_998, 'down', second, 'the process of a member has ended without leaving', 'exited without leaving the cluster');
+    notice(3_998, 'joined', second, 'a member is alive again, with a new process', 'restarted');
+    own(3_998, second, 'joined', `this node is in its cluster (members ${names.length})`, 'joined');
+    notice(3_995, 'left', second, 'a member has left', 'left gracefully');
+    notice(3_990, 'joined', second, 'a member is alive', 'joined');
+    if (this.situation === 'dead') notice(128, 'down', victim, 'a member is down', 'stopped answering');
+    if (this.situation === 'ejected')
+      add(20, victim, 'problem', null, 'this process was paused (stall_ms 6692)', 'this process was paused for 6692 ms');
     if (this.situation === 'calls_blocked') add(62, self, 'problem', victim, `${victim} cannot be reached for calls`);
     if (this.situation === 'cut_off') add(48, victim, 'problem', victim, `${victim} cannot connect to any other member`);
-    if (this.situation === 'moving') add(8, self, 'moved', null, '31 % of the keys have new owners');
     if (this.situation === 'hostile') add(5, HOSTILE[0], 'problem', HOSTILE[1 % names.length], `${HOSTILE[0]} says "${HOSTILE[1]}"`);
     return events.sort((a, b) => (a.at < b.at ? -1 : Number(a.at > b.at)));
   }
@@ -359,6 +361,7 @@ export class Cluster {
         release: name === dead ? null : this.report(name, i).release,
         report: name === dead ? null : this.report(name, i),
         load: name === dead ? undefined : this.load(i),
+        copies: name === dead ? undefined : situation === 'hostile' ? i % 3 : 1,
         work: this.work(i),
         jobs: this.jobs(i),
         ...this.impaired(name, i),

@@ -1,7 +1,7 @@
 // Opens the dashboard in Chromium and uses it as an operator does. Prints a line a check, and exits with 1 if one failed.
 //   node test.mjs                             against mocks of small, large and broken clusters
 //   node test.mjs http://127.0.0.1:8081/      against a running node. Add `#token=…` to test the parts that need the admin token
-//   node test.mjs http://127.0.0.1:8081/ --pictures      only takes the pictures of the README
+//   node test.mjs http://127.0.0.1:8081/ --pictures      only takes the pictures of the manual
 // Needs `npm install` once. Takes Chromium from PATH, or from the variable CHROMIUM.
 import assert from 'node:assert/strict';
 import { accessSync, constants, readFileSync } from 'node:fs';
@@ -93,6 +93,14 @@ async function until(what, read, wanted, patience = 10_000) {
     if (Date.now() > end) assert.fail(`${what}: ${JSON.stringify(value)}`);
   }
 }
+/** Waits until one of the elements has exactly this text. */
+const shows = (page, selector, wanted) => until(`no "${wanted}"`, () => lines(page, selector), shown => shown.includes(wanted));
+/** Makes the mock repeat its present answer, and returns that answer for the test to change. */
+function fixedAnswer(mock) {
+  const answer = mock.cluster.cluster();
+  mock.cluster.cluster = () => answer;
+  return answer;
+}
 async function violations(page) {
   await page.evaluate(axe);
   const { violations } = await page.evaluate(() => globalThis.axe.run({ resultTypes: ['violations'] }));
@@ -160,6 +168,13 @@ await visit({ members: 3, situation: 'well' }, async (page, { response, cluster 
     for (const kind of await page.locator('#kinds button').all()) await kind.click();
     assert.equal(await page.locator('#events li:not(.day)').count(), all);
   });
+  await check('no filter of events is empty', async () => assert.doesNotMatch(await text(page, '#kinds'), /\s0\b/));
+  await check('events show no fields of the log', async () =>
+    assert.doesNotMatch(await text(page, '#events'), /\((name|members|address|why) /),
+  );
+  await check('the consistency mode is shown, with persistence and replicas', async () =>
+    assert.match(await text(page, '#mode'), /Consistency mode\s+(default|majority).*Persistence.*Replicas\s+(none|up to \d)/s),
+  );
   await check('the ring shows which part belongs to a member', async () => {
     await page.locator('#legend button').first().focus();
     assert.equal(await page.locator('#dial path.on').count(), 1);
@@ -309,12 +324,54 @@ if (!real) {
       assert.equal((await text(page, '#now')).match(/cut off/g).length, 1);
     });
     await check('several deaths are named once too', async () => {
-      const answer = mock.cluster.cluster();
+      const answer = fixedAnswer(mock);
       answer.summary = 'b and c have crashed or are cut off';
       Object.assign(answer.problems[0], { members: ['b', 'c'], text: `${answer.summary}: a got no answer 7 s ago` });
-      mock.cluster.cluster = () => answer;
       await page.getByText('a got no answer 7 s ago', { exact: true }).waitFor();
       assert.equal((await text(page, '#now')).match(/cut off/g).length, 1);
+    });
+  });
+  await visit({ members: 12, situation: 'dead' }, async (page, { mock }) => {
+    const answer = fixedAnswer(mock);
+    await check('a dead member is still counted and listed after the node has dropped it', async () => {
+      answer.members = answer.members.filter(member => member.state !== 'down');
+      answer.cluster = 'later';
+      await shows(page, '#title', 'Swimring later');
+      await shows(page, '#figures dd', 'zone-1 4 of 4, zone-2 4 of 4, zone-3 3 of 4');
+      await page.reload();
+      await shows(page, '#figures dd', '11 of 12');
+      assert.match((await lines(page, '#members tr.error'))[0], /^l down/);
+      assert.match(await text(page, '#figures'), /unknown zone\s+0 of 1/);
+      await page.locator('.open').first().click();
+      assert.match(await text(page, '#members .more'), /l is dead/);
+    });
+    await check('a member that left gracefully is not counted as missing', async () => {
+      answer.problems = [];
+      Object.assign(answer.members[1], { state: 'left', report: null });
+      await shows(page, '#figures dd', '10 of 10');
+    });
+  });
+  await visit({ members: 4, situation: 'dead' }, async (page, { mock }) => {
+    const [a, b, c] = fixedAnswer(mock).members;
+    await check('majority mode is called linearizable only while it is', async () => {
+      for (const member of [a, b, c]) {
+        Object.assign(member, { majority: { has_majority: true, voters: 3 }, epochs: { epoch: 6, syncs: true } });
+        member.report.data.saving = { file_bytes: 0 };
+      }
+      await shows(page, '#mode dd', 'majority (linearizable)');
+      await shows(page, '#mode dd', 'synchronous (--save-sync)');
+      b.epochs.epoch = null;
+      await shows(page, '#mode dd', 'majority not linearizable yet');
+      a.majority.has_majority = false;
+      await shows(page, '#mode dd', 'majority no quorum on a');
+    });
+    await check('members whose settings differ are named', async () => {
+      Object.assign(b, { epochs: { syncs: false }, copies: 0 });
+      Object.assign(c, { majority: undefined, epochs: undefined, copies: undefined });
+      c.report.data.saving = undefined;
+      await shows(page, '#mode dd', 'mixed: majority on a and b; default on c');
+      await shows(page, '#mode dd', 'mixed: synchronous on a; asynchronous on b; off on c');
+      await shows(page, '#mode dd', 'mixed: up to 1 on a; none on b; unknown on c');
     });
   });
   await visit({ members: 3, situation: 'ejected' }, async page => {
@@ -326,8 +383,8 @@ if (!real) {
       await page.fill('#filter', 'joining');
       assert.deepEqual(await states(), []);
     });
-    await check('a problem among the events keeps its text, and names its node', async () =>
-      assert.equal(await page.locator('#events li > div').first().innerText(), 'c: this node has given up its keys'),
+    await check('a problem among the events is a sentence, and names its node', async () =>
+      assert.equal(await page.locator('#events li > div').first().innerText(), 'c: this process was paused for 6692 ms'),
     );
   });
   await visit({ members: 12, situation: 'dead' }, async page => {
@@ -353,7 +410,7 @@ if (!real) {
       await until(
         'no rate',
         () => text(page, '#figures'),
-        shown => /Failed a second\s+2\d/.test(shown),
+        shown => /Failed\/s\s+2\d/.test(shown),
       );
     }),
   );
@@ -361,7 +418,7 @@ if (!real) {
   await visit({ members: 3, situation: 'well' }, page =>
     check('a cluster without zones, a front door, saved values, jobs, work or hot keys shows none of them', async () => {
       await page.locator('.open').first().click();
-      assert.doesNotMatch(await text(page, 'body'), /zone|front door|application|requests|saving|on disk|jobs|who runs|hot keys/i);
+      assert.doesNotMatch(await text(page, 'body'), /zone|front door|application|requests|data files|on disk|jobs|who runs|hot keys/i);
     }),
   );
   await visit({ members: 6, situation: 'front', hash: `#token=${TOKEN}` }, async (page, { mock }) => {
@@ -369,9 +426,9 @@ if (!real) {
     const rates = async () => (await page.locator('#front tbody tr:first-child td').allInnerTexts()).slice(1, 5).map(Number);
     await check('the front door shows each application, and why one is ill', async () => {
       assert.deepEqual(await column(1), ['a', 'b', 'c', 'd', 'f', 'All 5']);
-      assert.deepEqual(await column(2), ['well', 'leaving', 'well', 'none', 'ill', '']);
-      assert.match(await text(page, '#front'), /at f is ill: \/health answers 500/);
-      assert.match(await text(page, '#figures'), /Applications well\s+2 of 4/);
+      assert.deepEqual(await column(2), ['healthy', 'leaving', 'healthy', 'none', 'unhealthy', '']);
+      assert.match(await text(page, '#front'), /on f is unhealthy: \/health answers 500/);
+      assert.match(await text(page, '#figures'), /Healthy applications\s+2 of 4/);
     });
     await check('requests a second are shown by outcome', async () => {
       await until('no rates', rates, shown => [200, 30, 20, 10].every((pace, i) => Math.abs(shown[i] - pace) <= 2));
@@ -379,10 +436,10 @@ if (!real) {
     });
     await check('the details of a member show its application, and how it saves', async () => {
       for (const [member, wanted] of Object.entries({
-        a: /the disk keeps up.*3\.0\sMiB.*Application\s+well.*answered, \d+ refused/s,
-        b: /not on disk for 1\smin 30\ss.*No space left on device.*Damaged at its start\s+4\.0\sKiB/s,
-        d: /has not loaded.*Waits for the values of\s+old-1/s,
-        f: /Application\s+ill\s*: \/health answers 500/,
+        a: /the disk keeps up.*3\.0\sMiB.*Application\s+healthy.*answered, \d+ refused/s,
+        b: /not on disk for 1\smin 30\ss.*No space left on device.*Damaged at startup\s+4\.0\sKiB/s,
+        d: /not loaded.*Waits for the values of\s+old-1/s,
+        f: /Application\s+unhealthy\s*: \/health answers 500/,
       })) {
         const button = page.locator('.open', { hasText: member });
         await button.click();
@@ -427,8 +484,8 @@ if (!real) {
     await check('each job is shown by its newest record, and those in trouble come first', async () =>
       assert.deepEqual(await rows('#jobs'), [
         'mail every 1m offered nowhere late due 1 min 30 s ago none',
-        'backup every 1m has failed due in 20 s 40 s ago at a: exit status: 3',
-        'export every 1m hangs running at a for 2 min 30 s none',
+        'backup every 1m has failed due in 20 s 40 s ago on a: exit status: 3',
+        'export every 1m hangs running on a for 2 min 30 s none',
         'audit every 1m due in 20 s none',
       ]),
     );
@@ -459,7 +516,7 @@ if (!real) {
         await page.locator('#found dl').waitFor();
         const shown = await page.locator('#members tbody tr:not(.more) bdi').allTextContents();
         for (const name of HOSTILE) assert(shown.includes(name.replace('\u202E', '\\u202e')), `${name} is not shown as it is`);
-        for (const part of ['#front', '#jobs', '#work', '#hot', '#members .facts']) assert((await text(page, part)).includes(HOSTILE[1]), `${part} lacks the reason`);
+        for (const part of ['#mode', '#events', '#front', '#jobs', '#work', '#hot', '#members .facts']) assert((await text(page, part)).includes(HOSTILE[1]), `${part} lacks the reason`);
         assert.equal(await page.evaluate(() => globalThis.broken), undefined);
         assert.equal(await page.locator('img, iframe, object, a, body script ~ script').count(), 0);
         assert(!(await isWide(page)), 'the page is too wide');
