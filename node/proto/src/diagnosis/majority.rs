@@ -18,6 +18,18 @@ impl Survey {
         self.obeying().any(|(_, report)| !report.has_majority) && self.obeying().any(|(_, report)| report.voters > 0)
     }
 
+    /// A crashed member keeps its vote until its lease has ended, which can be after its replacement has all values.
+    /// Until then, the loss of one more member can stop the cluster.
+    pub(super) fn outdated_voters(&self) -> Option<String> {
+        let voters = self.obeying().map(|(_, report)| report.voters).max()?;
+        let present = self.members.len() - self.obeying().filter(|(_, report)| report.lacks_vote).count();
+        let can_spare_one = 2 * present.saturating_sub(1) > voters;
+        // Two members cannot spare one, however long the operator waits.
+        let will_improve = present < voters && self.members.len() > 2 && !self.has_lost_majority();
+        (will_improve && !can_spare_one)
+            .then(|| format!("only {present} of {voters} voters are here, and the others have not been voted out yet"))
+    }
+
     /// The members that serve nothing for lack of a majority.
     pub(super) fn lack_of_majority(&self) -> Option<Problem> {
         let lacking = self.obeying().filter(|(_, report)| !report.has_majority);

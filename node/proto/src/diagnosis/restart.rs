@@ -26,6 +26,7 @@ impl Survey {
         }
         reasons.extend(problems.into_iter().map(|problem| problem.text));
         reasons.extend(self.absent_holders());
+        reasons.extend(self.outdated_voters());
         reasons.extend(self.long_runs());
         if self.members.len() < 2 {
             reasons.push("there is no other member that could take the keys".into());

@@ -162,6 +162,19 @@ fn a_member_that_has_returned_too_late_to_vote_is_named() {
 }
 
 #[test]
+fn no_member_may_be_restarted_until_a_replacement_has_taken_the_vote_of_a_crashed_one() {
+    let blockers = |voters, replacement_lacks_vote| {
+        let majority = MajorityReport { has_majority: true, voters, ..MajorityReport::default() };
+        let reports = [majority, majority, MajorityReport { lacks_vote: replacement_lacks_vote, ..majority }];
+        reporting(reports.map(|report| MemberReport { majority: Some(report), ..MemberReport::default() }))
+            .restart_blockers()
+    };
+    assert!(blockers(3, true).concat().contains("2 of 3 voters"));
+    assert!(blockers(4, false).concat().contains("3 of 4 voters"));
+    assert_eq!(blockers(3, false), [""; 0]);
+}
+
+#[test]
 fn a_member_on_probation_is_not_taken_for_a_joiner_behind_a_firewall() {
     let mut changed = healthy();
     changed.members[1].phase = Phase::Joining;
