@@ -66,7 +66,10 @@ impl DiscardingArgs {
 fn cost_of_reset(status: &Status) -> String {
     let node = &status.own;
     let Some(majority) = own(status).and_then(|own| own.report.majority).filter(|report| !report.has_majority) else {
-        return format!("{node} reports no lack of a majority. It refuses a reset unless that changes.");
+        return format!(
+            "{node} has reported no lack of a majority, so it will probably refuse. If it has just lost its majority, \
+             the reset continues with the members that it reaches, and discards the writes that only the others had."
+        );
     };
     let reached = names_of(status, |member| member.answered);
     let mut absent = names_of(status, |member| !member.answered);
