@@ -19,6 +19,10 @@ use super::client::{self, FullResponse};
 use super::leaving::leave_and_wait;
 use super::{AdminArgs, Failure, INTERNAL_ERROR, PROBLEM_FOUND, REFUSED, WRONG_USAGE, maps, record_output_error};
 
+const NOT_IN_THIS_STORE: &str = "the key-value store has no value under this key
+Redis keys and maps are separate from that store. Read a Redis key with `redis-cli GET KEY`,
+and the value of a map with `swimring get --map NAME KEY`.";
+
 /// A request to the admin endpoint.
 pub(super) enum Request {
     Members,
@@ -66,6 +70,7 @@ pub(super) fn run(options: &AdminArgs, request: &Request) -> Result<ExitCode, Fa
     if matches!(request, Request::Keys) && !options.json && lists_no_keys(&response) {
         let hint = runtime.block_on(maps::hint(&address, token.as_deref(), "keys --map NAME"));
         errln!("swimring: this node owns no keys of the key-value store. {hint}");
+        errln!("To list Redis keys, use `redis-cli --scan`");
     }
     Ok(show(options, request, &response))
 }
@@ -252,7 +257,7 @@ fn show_value(options: &AdminArgs, request: &Request, response: &FullResponse) -
             if options.json {
                 outln!("{}", value_json(response, None));
             }
-            errln!("swimring: nothing is stored under this key");
+            errln!("swimring: {NOT_IN_THIS_STORE}");
             ExitCode::from(PROBLEM_FOUND)
         }
         _ => failed(response),

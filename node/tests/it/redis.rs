@@ -8,6 +8,7 @@ use swimring::proto::redis::reply::Reply;
 use swimring::{CallRequest, Outcome, Store};
 
 use crate::harness::pair::Pair;
+use crate::harness::process::assert_fails;
 use crate::harness::redis::{REDIS, RedisClient, start_alone, talk, wait_for_answer};
 use crate::harness::{TIMEOUT, Testbed, eventually, run, text, wait_for_agreement, wait_until};
 
@@ -344,4 +345,13 @@ fn strangers_and_web_pages_are_turned_away() {
     assert_eq!(a.log().matches("wrong user name or password").count(), 1, "{}", a.log());
     wait_until("a client that does not log in has to go, even if it resets", || silent.try_ask("RESET").is_none());
     assert!(text(&run(&["node", "--help"]).stdout).contains("--redis"));
+}
+
+#[test]
+fn the_commands_of_the_key_value_store_say_how_to_reach_a_redis_key() {
+    let testbed = Testbed::new();
+    let a = start_alone(&testbed);
+    assert_eq!(talk(&a, "SET greeting hello"), "+OK");
+    assert_fails(&a.run(&["get", "greeting"]), 1, "redis-cli GET");
+    assert!(text(&a.run(&["keys"]).stderr).contains("redis-cli --scan"));
 }
