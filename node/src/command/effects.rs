@@ -21,7 +21,7 @@ pub(super) struct EffectsArgs {
     /// Only the effect with this id
     #[arg(long, group = "selection")]
     id: Option<String>,
-    /// Let them begin anew
+    /// Run them again
     #[arg(long, requires = "selection")]
     retry: bool,
     /// Remove them from their values; they will never run

@@ -10,8 +10,8 @@ use swimring_runtime::options::variables::{UnusedVariable, is_blank, set_variabl
 use super::run;
 
 /// Parses the command line and the environment. Also returns the variables that have no effect.
-pub(super) fn parse<C: Parser>() -> Result<(C, Vec<UnusedVariable>), clap::Error> {
-    let mut command = hide_values(C::command());
+pub(super) fn parse<C: Parser>(definition: Command) -> Result<(C, Vec<UnusedVariable>), clap::Error> {
+    let mut command = hide_values(definition);
     let matches = match ignore_empty(command.clone()).try_get_matches() {
         // Parse again, so that the help shows the variables of all options, even of those whose variable is empty.
         Err(help) if help.kind() == ErrorKind::DisplayHelp => command.clone().try_get_matches(),

@@ -28,6 +28,7 @@ mod dev;
 mod discarding;
 mod effects;
 mod environment;
+mod help;
 mod jobs;
 mod leaving;
 mod local_node;
@@ -194,27 +195,36 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Run a cluster for development on this machine, until Ctrl-C; it needs no setup, and takes the options of `node`
+    /// Run a development cluster, without any setup
+    ///
+    /// The cluster runs on this machine until Ctrl-C. This command takes the options of `swimring node`.
     #[command(mut_args(dev::adapt_help))]
     Dev(dev::DevArgs),
-    /// Create and inspect certificates for a cluster and its nodes
+    /// Create and inspect tokens and certificates
     #[command(subcommand)]
     Certs(Certs),
-    /// Run a node with the built-in key-value service
+    /// Run a node
+    ///
+    /// A node stores values for Redis and HTTP clients, and can be the HTTP proxy of an application. Each option is
+    /// also an environment variable, and a field of the --config file.
     Node(node::NodeFlags),
-    /// Run a command on one machine of the cluster: one process for each shard, or on a schedule
+    /// Run a program as a singleton, in shards, or on a schedule
+    ///
+    /// Each shard, and each run of a job, is one process on one machine. If that machine fails, another one takes over.
     Run(run::RunArgs),
-    /// List the last and next runs of all jobs; start one now, or forget one
+    /// List scheduled jobs, start one now, or forget one
     Jobs(jobs::JobsArgs),
     /// Be the parent of all processes of one run; `run` starts this
     #[command(hide = true)]
     RunParent,
-    /// Check a configuration file, or show where each option of a node gets its value
+    /// Check a configuration, or show where each option comes from
     #[command(subcommand)]
     Config(Config),
-    /// Run a test cluster on this machine: load it, kill a node, and report what callers saw
+    /// Kill a node of a test cluster, and report what callers saw
     Demo(demo::DemoArgs),
-    /// Show the state of the whole cluster on one screen; the first line says whether it is healthy
+    /// Show the health and the problems of the whole cluster
+    ///
+    /// The first line says whether the cluster is healthy. The runbook, docs/runbook.md, has an entry for each problem.
     Status {
         /// Show it again every two seconds
         #[arg(long, env = "SWIMRING_WATCH", value_parser = switch)]
@@ -222,7 +232,7 @@ enum Command {
         #[command(flatten)]
         options: AdminArgs,
     },
-    /// Tell whether the next member may be restarted, for deploy scripts
+    /// Tell whether it is safe to restart the next node
     Check {
         /// Keep asking for up to this many seconds, until a restart is safe
         #[arg(long, env = "SWIMRING_WAIT_SECONDS", value_name = "SECONDS", default_value_t = 0, value_parser = seconds(0..=u64::MAX))]
@@ -232,7 +242,7 @@ enum Command {
     },
     /// Show which members disagree about the cluster, and about what
     Views(AdminArgs),
-    /// Show calls, latency, load and values of all members, again every two seconds
+    /// Watch the calls, latency, load and values of all members
     Top {
         /// Show the keys that get a large share of their owners' calls
         #[arg(long)]
@@ -248,7 +258,7 @@ enum Command {
         #[command(flatten)]
         options: AdminArgs,
     },
-    /// Show who owns a key, who has copies of its value, and whether all members agree
+    /// Show a key's owner and replicas, and whether all members agree
     Explain {
         /// Key to explain
         key: String,
@@ -257,7 +267,7 @@ enum Command {
     },
     /// List the members that a node knows
     Members(AdminArgs),
-    /// Show how many arcs of the ring each node owns, or what would change with other members
+    /// Show each node's share of the keys, or preview a rebalancing
     Ring {
         /// Show the shares without this member; can be repeated, or hold several, separated by commas
         #[arg(long, value_name = "NAME", value_delimiter = ',')]
@@ -275,7 +285,9 @@ enum Command {
         #[command(flatten)]
         options: AdminArgs,
     },
-    /// Store a value
+    /// Store a value in the key-value store
+    ///
+    /// Redis keys and maps are separate from the key-value store.
     Put {
         /// Key to store the value under
         key: String,
@@ -287,7 +299,9 @@ enum Command {
         #[command(flatten)]
         options: AdminArgs,
     },
-    /// Print a value
+    /// Print a value of the key-value store, or of a map
+    ///
+    /// Redis keys are separate from both. Read them with a Redis client, such as `redis-cli`.
     Get {
         /// Key of the value
         key: String,
@@ -300,19 +314,21 @@ enum Command {
         #[command(flatten)]
         options: AdminArgs,
     },
-    /// Delete a value
+    /// Delete a value from the key-value store
+    ///
+    /// Redis keys and maps are separate from the key-value store.
     Del {
         /// Key of the value
         key: String,
         #[command(flatten)]
         options: AdminArgs,
     },
-    /// Show whether a node is ready, and what is missing if it is not
+    /// Show whether a node is ready, and if not, why
     Health(AdminArgs),
-    /// Repair a cluster that runs with --majority
+    /// Recover a cluster that has permanently lost its majority
     #[command(subcommand)]
     Majority(MajorityCommand),
-    /// Make a node give up its keys, but stay a member
+    /// Move all keys off a node, which stays a member
     Cordon {
         /// Do it even if no other member can take the keys, so that all calls fail
         #[arg(long, env = "SWIMRING_FORCE", value_parser = switch)]
@@ -322,16 +338,18 @@ enum Command {
     },
     /// Make a cordoned node take keys again
     Uncordon(AdminArgs),
-    /// Change a node's share of the keys relative to other nodes, from 0 (none) to 1024, until it restarts
+    /// Change a node's share of the keys, until it restarts
     Weigh {
-        /// New weight
+        /// New weight relative to the other nodes, from 0 (no keys) to 1024
         #[arg(value_parser = whole::<u16>(0..=1_024))]
         weight: u16,
         #[command(flatten)]
         options: AdminArgs,
     },
-    /// Show how many values a node keeps, how much memory they take, and what still moves or lacks copies; or export or import all
-    /// values
+    /// Show a node's storage; back up, restore or recover values
+    ///
+    /// Without a command, it shows how many values the node keeps, how much memory they take, and which of them are
+    /// still moving or lack replicas.
     #[command(args_conflicts_with_subcommands = true)]
     Data {
         #[command(subcommand)]
@@ -339,7 +357,9 @@ enum Command {
         #[command(flatten)]
         options: AdminArgs,
     },
-    /// List the keys whose values a node owns, or all keys of a map, percent-encoded
+    /// List a node's keys in the key-value store, or the keys of a map
+    ///
+    /// The keys are percent-encoded. To list Redis keys, use `redis-cli --scan`.
     Keys {
         /// List the keys of this map, in the whole cluster; by default, those of the key-value store that this node owns
         #[arg(long, value_name = "NAME")]
@@ -347,7 +367,7 @@ enum Command {
         #[command(flatten)]
         options: AdminArgs,
     },
-    /// List the effects and messages that have failed for good, in the whole cluster; retry or discard them
+    /// List, retry or discard permanently failed effects and messages
     Effects(effects::EffectsArgs),
     /// Change what a running node logs, until it restarts
     Log {
@@ -356,7 +376,9 @@ enum Command {
         #[command(flatten)]
         options: AdminArgs,
     },
-    /// Print everything that a bug report needs: members, events, metrics; no keys, values or secrets
+    /// Print the diagnostics for a bug report
+    ///
+    /// They contain members, events and metrics, but no keys, values or secrets.
     Bundle(AdminArgs),
     /// Print completions for a shell
     Completions {
@@ -408,8 +430,13 @@ enum Config {
     },
 }
 
+/// All commands and options, with their help.
+fn definition() -> clap::Command {
+    help::arrange(Cli::command())
+}
+
 pub(crate) fn main() -> ExitCode {
-    let (cli, unused) = match environment::parse::<Cli>() {
+    let (cli, unused) = match environment::parse::<Cli>(definition()) {
         Ok(asked) => asked,
         Err(problem) => return print_usage_error(&problem),
     };
@@ -479,31 +506,38 @@ fn run(command: Command, unused: &[UnusedVariable]) -> Result<ExitCode, Failure>
 enum DataCommand {
     #[command(flatten)]
     Transfer(transfer::Transfer),
-    /// Let a cluster that starts from saved values continue without the nodes that it waits for; values that only they have are missing
-    /// until they start, or discarded under --majority
-    Resume(DiscardingArgs),
-    /// Declare the values lost that only dead members have, at all nodes; values that were written under their keys meanwhile replace them
+    /// Stop waiting for missing nodes after a restart of the whole cluster
     ///
-    /// Under --majority these keys are then absent or have older values. Members that return set their files aside.
+    /// Values that only the missing nodes have are unavailable until those nodes start. Under --majority, they are
+    /// discarded.
+    Resume(DiscardingArgs),
+    /// Accept the loss of the values that only dead members have
+    ///
+    /// This applies to the whole cluster. Values that clients have since written under the same keys replace the lost
+    /// ones. Under --majority, these keys are then absent or have older values, and members that return set their files
+    /// aside.
     GiveUp(DiscardingArgs),
 }
 
 #[derive(Subcommand)]
 enum MajorityCommand {
-    /// Let a node, and the members that it reaches, serve although they are a minority; only if the other members are gone for good
+    /// Make the surviving members serve, although they are a minority
+    ///
+    /// Use it only if the other members are permanently lost. If they still run, the result is a split brain.
+    /// docs/recovery.md has the steps.
     Reset(DiscardingArgs),
 }
 
 fn completions(shell: Shell) -> ExitCode {
     let mut script = Vec::new();
-    clap_complete::generate(shell, &mut Cli::command(), "swimring", &mut script);
+    clap_complete::generate(shell, &mut definition(), "swimring", &mut script);
     record_output_error(io::stdout().write_all(&script));
     ExitCode::SUCCESS
 }
 
 /// Prints a manual page.
 fn manual(command: Option<&str>) -> Result<ExitCode, Failure> {
-    let mut all = Cli::command();
+    let mut all = definition();
     all.build();
     let page = match command {
         None => all,

@@ -12,6 +12,8 @@ pub struct Row {
     /// The name in the configuration file.
     pub field: Option<&'static str>,
     pub help: &'static str,
+    /// The title of its group in the help and in the manual.
+    pub heading: &'static str,
     /// What stands for the value in the help.
     pub value: &'static str,
     pub default: Option<&'static str>,
@@ -58,7 +60,6 @@ pub enum Scope {
     Store,
     #[default]
     Standalone,
-    FrontDoor,
 }
 
 impl Row {

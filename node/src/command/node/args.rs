@@ -12,7 +12,7 @@ use swimring::front::FrontSettings;
 use swimring::server::admin::AdminAddress;
 use swimring_runtime::options::given::{Given, InvalidValue, Source};
 use swimring_runtime::options::meaning::Machine;
-use swimring_runtime::options::row::{Form, Row, Scope};
+use swimring_runtime::options::row::{Form, Row};
 use swimring_runtime::options::table::{NodeOptions, ROWS};
 use swimring_runtime::transport::identity_source::IdentitySource;
 use tracing_subscriber::filter::{LevelFilter, ParseError, Targets};
@@ -145,8 +145,7 @@ impl TypedValueParser for Choices {
 
 /// Clap accepts any value for the flag, because the table parses it, like that of the variable and the field.
 fn flag(row: &'static Row) -> Arg {
-    let heading = (row.scope == Scope::FrontDoor).then_some("Front door");
-    let flag = Arg::new(row.id).long(row.flag).help(row.help).help_heading(heading).hide(row.is_hidden);
+    let flag = Arg::new(row.id).long(row.flag).help(row.help).help_heading(row.heading).hide(row.is_hidden);
     let flag = flag.env(row.variable).hide_env_values(row.is_secret);
     let flag = match row.form {
         Form::Switch => return flag.action(ArgAction::SetTrue).value_parser(FalseyValueParser::new()),

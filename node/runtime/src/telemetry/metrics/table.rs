@@ -97,13 +97,13 @@ table! {
     CALL_RANGES: Gauge = "swimring_remembered_call_ranges";
     /// Values in the key-value store of this node.
     ENTRIES: Gauge = "swimring_entries";
-    /// Groups of keys that still have to be claimed, copied or handed over.
+    /// Groups of keys that still have to be claimed, replicated or handed over.
     ENTRIES_PENDING: Gauge = "swimring_entries_pending" by (what);
     /// Bytes of the keys and values in the store of this node.
     ENTRY_BYTES: Gauge = "swimring_entry_bytes" in Bytes;
-    /// Most values that this node keeps.
+    /// Maximum number of values that this node keeps.
     ENTRIES_LIMIT: Gauge = "swimring_entries_limit";
-    /// Most bytes of keys and values that this node keeps.
+    /// Maximum bytes of keys and values that this node keeps.
     ENTRY_BYTES_LIMIT: Gauge = "swimring_entry_bytes_limit" in Bytes;
     /// How full this store would be without the largest other member. Above 1, it would refuse new values. 0 if it evicts,
     /// or would get no more values.
@@ -112,7 +112,7 @@ table! {
     REBALANCED_BYTES: Counter = "swimring_rebalanced_bytes_total" in Bytes, hidden;
     /// Values that this node has evicted to make room.
     EVICTED: Counter = "swimring_entries_evicted_total";
-    /// Bytes of the files in which this node saves its values.
+    /// Bytes of this node's data files.
     SAVED_BYTES: Gauge = "swimring_saved_bytes" in Bytes;
     /// Bytes of the files that this node has set aside, because they may have writes that the cluster lacks.
     SET_ASIDE_BYTES: Gauge = "swimring_set_aside_bytes" in Bytes;
@@ -120,7 +120,7 @@ table! {
     UNSAVED_SECONDS: Gauge = "swimring_unsaved_seconds" in Seconds;
     /// How long a synced write to the `state` or the `values` takes: the shorter of the last two, or one that stalls.
     DISK_WRITE_SECONDS: Gauge = "swimring_disk_write_seconds" by (directory) in Seconds;
-    /// Nodes that this one waits for before it serves saved values.
+    /// Nodes that this one waits for before it serves its persisted values.
     AWAITED_NODES: Gauge = "swimring_awaited_nodes";
     /// Lost members that may have values which no present member has. 0: there is no gap.
     GAP_MEMBERS: Gauge = "swimring_gap_members";
@@ -131,9 +131,9 @@ table! {
     /// Tombstones that this node has dropped because it had too many, although a missing member needed them. Deleted or
     /// evicted values may come back with that member.
     DROPPED_TOMBSTONES: Counter = "swimring_dropped_tombstones_total";
-    /// With the majority rule: 1 while this node reaches a majority, and 0 while it has stopped serving.
+    /// In majority mode: 1 while this node reaches a majority, and 0 while it has stopped serving.
     HAS_MAJORITY: Gauge = "swimring_has_majority";
-    /// With the majority rule and a store: 1 while each key is linearizable or refused, and 0 while that promise does not hold.
+    /// In majority mode, with a store: 1 while each key is linearizable or refused, and 0 while that promise does not hold.
     LINEARIZABLE: Gauge = "swimring_linearizable";
     /// Whether this node takes keys: 0 or 1.
     READY: Gauge = "swimring_ready";
@@ -163,7 +163,7 @@ table! {
     HTTP_REFUSED: Counter = "swimring_http_refused_total" by (reason);
     /// Seconds from the call of a method to its answer, at the caller.
     METHOD_SECONDS: Histogram = "swimring_method_seconds" by (method) in Seconds;
-    /// Effects and messages of the values that this node owns: `waiting`, `failing`, or `failed` for good.
+    /// Effects and messages of the values that this node owns: `waiting`, `failing`, or `failed` permanently.
     EFFECTS: Gauge = "swimring_effects" by (effect, state);
     /// Attempts of effects and messages.
     EFFECT_ATTEMPTS: Counter = "swimring_effect_attempts_total" by (effect, outcome);
@@ -187,7 +187,7 @@ table! {
     REDIS_CLIENTS_REFUSED: Counter = "swimring_redis_clients_refused_total";
     /// Commands of Redis clients that were refused because the store is full.
     REDIS_FULL: Counter = "swimring_redis_full_total";
-    /// Messages of channels that did not reach a member, because too many others wait for it.
+    /// Pub/sub messages that did not reach a member, because too many others wait for it.
     REDIS_MESSAGES_DROPPED: Counter = "swimring_redis_messages_dropped_total";
     /// Requests at the front door: `answered` with any status, `refused` as invalid, `not_executed`, or `unknown`.
     FRONT_REQUESTS: Counter = "swimring_front_requests_total" by (outcome), hidden;
