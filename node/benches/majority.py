@@ -257,4 +257,5 @@ def main():
         parts[name](arguments)
 
 
-run_benchmark(main)
+if __name__ == "__main__":
+    run_benchmark(main)

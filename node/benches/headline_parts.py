@@ -1,0 +1,192 @@
+"""The parts of `headline.py`. Each measures one round of another benchmark, for some builds and for their peer."""
+
+import contextlib
+import json
+import os
+import re
+import signal
+import subprocess
+import sys
+from collections.abc import Callable
+from pathlib import Path
+from statistics import median
+from typing import NamedTuple
+
+import front
+import majority
+import rebalancing
+import redis
+from cluster import Redis
+from headline_builds import CURRENT
+from redis_client import Load
+
+HERE = Path(__file__).parent
+PEER = "peer"
+LINK_MB_PER_SECOND = 100
+
+
+class Figure(NamedTuple):
+    title: str
+    peer: str = ""
+    is_cost: bool = False
+
+
+class Sample(NamedTuple):
+    figure: Figure
+    # The name of a build, or PEER.
+    contender: str
+    value: float
+
+
+def output_of(*command):
+    """Runs another benchmark, and passes its full report on to standard error."""
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, start_new_session=True) as process:
+        try:
+            output, _ = process.communicate()
+        finally:
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(process.pid, signal.SIGTERM)
+    print(output, file=sys.stderr)
+    if process.returncode != 0:
+        sys.exit(f"`{' '.join(map(str, command))}` failed")
+    return output
+
+
+ROUTER_ROWS = {
+    "forwarded, 128 bytes, to nginx": Figure("Forwarded `GET`, requests/s", "nginx without TLS"),
+    "forwarded POST, 128 bytes, to nginx": Figure("Forwarded `POST`, requests/s", "nginx without TLS"),
+    "forwarded, 100 kB, to nginx with TLS": Figure("Forwarded `GET` of 100 kB, requests/s", "nginx with TLS"),
+    "local, to plain axum": Figure("Local `GET`, requests/s", "plain axum"),
+}
+
+
+def measure_router(builds):
+    for build in builds:
+        report = output_of(build.path)
+        for row, figure in ROUTER_ROWS.items():
+            [(ours, theirs)] = re.findall(rf"{row} +(\d+) +(\d+)", report)
+            yield Sample(figure, build.name, float(ours))
+            if build.name == CURRENT:
+                yield Sample(figure, PEER, float(theirs))
+
+
+def measure_calls(builds):
+    options = ["--bench", "--json", "--rounds", "1", "--only", "swimring", "--only", "tonic"]
+    for build in builds:
+        report = output_of(build.path, *options, "--in-flight", "1", "--in-flight", "64")
+        for row in json.loads(report)["rows"]:
+            figure = Figure(f"{row['in_flight']} in flight, calls/s", "tonic without TLS")
+            yield Sample(figure, build.name, median(result["per_second"] for result in row["swimring"]))
+            if build.name == CURRENT:
+                yield Sample(figure, PEER, median(result["per_second"] for result in row["tonic"]))
+
+
+class FailoverMode(NamedTuple):
+    title: str
+    system: str
+    peer: str
+    system_of_peer: str
+
+
+FAILOVER_MODES = [
+    FailoverMode("Default mode", "default", "Redis with Sentinel", "sentinel"),
+    FailoverMode("Majority mode", "majority", "etcd", "etcd"),
+]
+FAULTS = {"kill": "process killed", "vanish": "host vanishes"}
+
+
+def longest_wait(program, system, fault):
+    options = ["--systems", system, "--faults", fault, "--nodes", "3", "--rounds", "1"]
+    report = output_of(HERE / "failover.py", program, *options)
+    [seconds] = re.findall(rf"\| {fault} +\| ([\d.]+) s", report)
+    return float(seconds)
+
+
+def measure_failover(builds):
+    for mode in FAILOVER_MODES:
+        for fault, event in FAULTS.items():
+            figure = Figure(f"{mode.title}, {event}: longest wait, s", mode.peer, is_cost=True)
+            for build in builds:
+                yield Sample(figure, build.name, longest_wait(build.path, mode.system, fault))
+            yield Sample(figure, PEER, longest_wait(builds[0].path, mode.system_of_peer, fault))
+
+
+def measure_rebalancing(builds):
+    options = ["--modes", "sync", "--only", "restart", "join", "leave", "--link", str(LINK_MB_PER_SECOND)]
+    for build in builds:
+        report = output_of("unshare", "--net", "--map-root-user", HERE / "rebalancing.py", build.path, *options)
+        for line in report.splitlines()[1:]:
+            row = dict(zip(rebalancing.COLUMNS, line.split()))
+            change = row["change"].capitalize()
+            duration = Figure(f"{change}: duration, s", "its bytes on one link", is_cost=True)
+            yield Sample(duration, build.name, float(row["seconds"]))
+            if build.name == CURRENT:
+                yield Sample(duration, PEER, float(row["sent MB"]) / LINK_MB_PER_SECOND)
+            yield Sample(Figure(f"{change}: longest wait, s", is_cost=True), build.name, float(row["longest s"]))
+            yield Sample(Figure(f"{change}: failed commands", is_cost=True), build.name, float(row["failed"]))
+
+
+@contextlib.contextmanager
+def clusters_beside(peer, builds, options, saves=False):
+    """Runs three nodes of each build, and the servers of the peer."""
+    with contextlib.ExitStack() as stack:
+        clusters = {build.name: stack.enter_context(majority.running(build.path, options, saves)) for build in builds}
+        stack.enter_context(peer).start()
+        yield clusters | {PEER: peer}
+
+
+REDIS_CASES = {"set": "`SET`", "get": "`GET`", "set-16": "Pipelined `SET`", "get-16": "Pipelined `GET`"}
+
+
+def measure_redis(builds):
+    with clusters_beside(Redis(["a", "b"]), builds, options=[]) as contenders:
+        for case, title in REDIS_CASES.items():
+            for name, servers in contenders.items():
+                result = redis.measure(redis.CASES[case], servers)
+                yield Sample(Figure(f"{title}, commands/s", "Redis"), name, result.per_second)
+                yield Sample(Figure(f"{title}, CPU µs", "Redis", is_cost=True), name, result.cpu_us)
+
+
+def measure_etcd(builds):
+    with clusters_beside(majority.Etcd(), builds, ["--majority", "--save-sync"], saves=True) as contenders:
+        for command, title in {"set": "Durable writes/s", "get": "Linearizable reads/s"}.items():
+            for name, servers in contenders.items():
+                yield Sample(Figure(title, "etcd"), name, servers.rate(Load(command, requests=30_000)))
+
+
+def request_rate(port):
+    route = front.Route(port, processes=[])
+    front.run_wrk(route, seconds=1)  # Warms up.
+    return front.run_wrk(route, seconds=2).per_second
+
+
+def measure_front_door(builds):
+    figures = {"near": Figure("One node, requests/s", "nginx"), "hop": Figure("Two nodes, requests/s", "nginx")}
+    with front.WebServers() as web:
+        web.start_nginx("nginx", "direct", workers=1, server_config=front.NGINX_APP)
+        web.start_nginx("nginx", "nginx", workers="auto", server_config=front.NGINX_PROXY)
+        for build in builds:
+            with front.two_nodes(build.path, web.ports["direct"]) as cluster:
+                for node, figure in figures.items():
+                    yield Sample(figure, build.name, request_rate(cluster.ports[node]))
+        of_nginx = request_rate(web.ports["nginx"])
+        for figure in figures.values():
+            yield Sample(figure, PEER, of_nginx)
+
+
+class Part(NamedTuple):
+    measure: Callable
+    rounds: int
+    needs: list[str]
+    program: str = "swimring"
+
+
+PARTS = {
+    "router": Part(measure_router, rounds=3, needs=["nginx", "wrk", "h2load"], program="router"),
+    "calls": Part(measure_calls, rounds=7, needs=[], program="forward"),
+    "failover": Part(measure_failover, rounds=3, needs=["ip", "redis-server", "redis-sentinel", "etcd"]),
+    "rebalancing": Part(measure_rebalancing, rounds=1, needs=["unshare", "ip", "tc", "nft"]),
+    "redis": Part(measure_redis, rounds=5, needs=["redis-server", "redis-benchmark"]),
+    "etcd": Part(measure_etcd, rounds=5, needs=["etcd", "etcdctl", "h2load", "redis-benchmark"]),
+    "front": Part(measure_front_door, rounds=5, needs=["nginx", "wrk"]),
+}
