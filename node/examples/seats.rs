@@ -1,8 +1,8 @@
 //! Sells the seats of a theatre, each to the first who asks for it, at several instances.
 //!
 //! The code is correct as long as the instances reach each other: the owner of a seat decides, and a crash loses nothing. The
-//! tests below show that a partition sells seats twice, and that the majority rule prevents that in a single
-//! partition. It is not enough if nodes also restart (see `docs/guarantees.md`).
+//! tests below show that a partition sells seats twice, and that the majority rule prevents that.
+//! `docs/consistency.md` compares the two modes.
 //!
 //! ```text
 //! cargo test -p swimring --features test-kit --example seats

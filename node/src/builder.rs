@@ -341,8 +341,8 @@ impl Builder {
     /// Each key of the store is then linearizable or refused. `docs/guarantees.md` has the whole promise, and what it assumes.
     ///
     /// A node that has reached no majority for 4 s gives up its keys, is not [ready](Swimring::is_ready), runs no timers, and refuses
-    /// calls as not executed. The other side takes over after that, so recovery from a crash takes about 2 s longer. That side refuses
-    /// the keys whose values [may be missing](crate::MapError::MayBeMissing).
+    /// calls as not executed. The other side takes over its services and work after that, and its values once it is
+    /// declared dead. That side refuses the keys whose values [may be missing](crate::MapError::MayBeMissing).
     ///
     /// `expected_members` matters only for a new cluster, which begins once more than half of them are there. From then on, the
     /// members count each other as they join and leave, and remember that in their [state directories](Self::state).

@@ -179,6 +179,7 @@ pub mod rdb {
 #[cfg(all(doctest, feature = "runtime", feature = "router"))]
 #[doc = include_str!("../../README.md")]
 #[doc = include_str!("../../docs/tutorial.md")]
+#[doc = include_str!("../../docs/consistency.md")]
 #[doc = include_str!("../../docs/library.md")]
 #[doc = include_str!("../../docs/services.md")]
 #[doc = include_str!("../../docs/values.md")]

@@ -180,3 +180,28 @@ fn plans_of_both_versions_tell_their_impact_also_on_a_page_from_their_trace() {
         assert!(std::fs::read_to_string(page).unwrap().contains("<td>lost write</td>"));
     }
 }
+
+#[test]
+fn the_readme_has_the_figures_that_its_incident_prints() {
+    let read = |path: &str| std::fs::read_to_string(path).expect("the file exists");
+    let readme = read("../README.md").replace(',', "");
+    let plan = read("plans/incidents/github-2018.plan");
+    let steps: Vec<&str> = plan.lines().filter(|line| !line.starts_with('#')).collect();
+    assert!(read("../docs/incidents.md").contains(&steps.join("\n")), "the manual shows another plan");
+
+    for (mode, options) in [("Default", ""), ("Majority", "options --majority --expect 6\n")] {
+        let path = file(&format!("readme-{mode}.plan"), &format!("{plan}{options}"));
+        let impact = &json(&sim(&["--json", "run", path.to_str().unwrap()]))["impact"];
+        let callers = &impact["faults"][0]["groups"];
+        assert_eq!(callers[0]["callers"], "callers in east");
+        let figures = [
+            &impact["operations"],
+            &callers[0]["failed"],
+            &callers[1]["failed"],
+            &impact["stale_reads"],
+            &impact["lost_writes"],
+        ];
+        let row = format!("| {mode} | {} |", figures.map(Value::to_string).join(" | "));
+        assert!(readme.contains(&row), "README.md should have the row {row}");
+    }
+}

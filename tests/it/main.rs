@@ -5,6 +5,7 @@ mod architecture;
 mod dependencies;
 mod deploy;
 mod golden;
+mod links;
 mod reference;
 mod releases;
 mod runbook;
