@@ -255,7 +255,7 @@ pub struct StreamHeader<'a> {
     pub scope: Scope,
     /// After how long without data the stream is cut off, in milliseconds.
     pub idle_ms: u32,
-    /// How long the stream may go on once it has been asked to end, in milliseconds.
+    /// How long the stream may continue once it has been asked to end, in milliseconds.
     pub drain_ms: u32,
 }
 

@@ -1,4 +1,4 @@
-//! A shopping cart whose type gains a field during a rolling deploy, while a customer goes on shopping.
+//! A shopping cart whose type gains a field during a rolling deploy, while a customer continues shopping.
 //!
 //! ```text
 //! cargo run --example cart

@@ -82,7 +82,7 @@ mod tests {
             }
             sim.heal();
             sim.settled().await;
-            assert!(sold.all().len() > 10, "the larger side goes on selling");
+            assert!(sold.all().len() > 10, "the larger side continues selling");
             sold.assert_at_most_once();
         });
     }

@@ -1,4 +1,4 @@
-//! A web server whose users stay logged in while its instances are deployed anew.
+//! A web server whose users stay logged in while its instances are deployed again.
 //!
 //! The sessions are in the memory of the instances, each with a copy at another one. When an instance stops, the others take its
 //! sessions over. Start each instance in a shell of its own:

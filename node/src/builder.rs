@@ -336,7 +336,7 @@ impl Builder {
     }
 
     /// Stops the minority of a partition. The side with more than half of the members serves, or that with half of them
-    /// and the oldest one. Set it at all nodes. Default: both sides serve.
+    /// and the oldest one. Set it on all nodes. Default: both sides serve.
     ///
     /// Each key of the store is then linearizable or refused. `docs/guarantees.md` has the whole promise, and what it assumes.
     ///

@@ -84,7 +84,7 @@ impl Swimring {
         self.host.uncordon().await;
     }
 
-    /// Stops this node's [work](Builder::work) and [jobs](Builder::every) for good, and waits until their tasks have ended. Other
+    /// Stops this node's [work](Builder::work) and [jobs](Builder::every) permanently, and waits until their tasks have ended. Other
     /// members take them over. [`leave`](Self::leave) does this too; call it before that if a job may take longer than the grace period.
     pub async fn stop_work(&self) {
         self.host.work().finish().await;
@@ -255,7 +255,7 @@ impl Swimring {
         self.values.open(map)
     }
 
-    /// The effects and messages that have failed for good and stay with their values: all, or those with one name. Each member lists at
+    /// The effects and messages that have failed permanently and stay with their values: all, or those with one name. Each member lists at
     /// most 500.
     ///
     /// # Errors
@@ -264,7 +264,7 @@ impl Swimring {
         self.values.failed_effects(name).await
     }
 
-    /// Lets a failed effect begin anew, under the same id. A message goes behind those that were sent after it. Returns false if it is
+    /// Lets a failed effect begin again, under the same id. A message goes behind those that were sent after it. Returns false if it is
     /// no longer among the failed ones.
     ///
     /// # Errors
@@ -362,7 +362,7 @@ impl Swimring {
     /// Lets this node and the members that it reaches serve although they are a minority. Returns false, and changes nothing, if
     /// the node has a majority.
     ///
-    /// Use it only if the other members are gone for good. If they still run, both sides serve until they meet again.
+    /// Use it only if the other members are gone permanently. If they still run, both sides serve until they meet again.
     pub async fn reset_majority(&self) -> bool {
         self.host.reset_majority().await
     }

@@ -73,7 +73,7 @@ fn a_statement_is_only_given_up_for_a_change_that_the_manual_lists() {
         for line in release.surface().lines().skip(1).filter(|line| line.starts_with("//")) {
             let statement =
                 ["// Broken by 0.1.1: ", "// Broken by 0.1.2: "].iter().find_map(|by| line.strip_prefix(by));
-            let statement = statement.unwrap_or_else(|| panic!("mend the product instead of: {line}"));
+            let statement = statement.unwrap_or_else(|| panic!("fix the product instead of: {line}"));
             let subject = statement.split("::").find(|segment| segment.starts_with(char::is_uppercase));
             let name = subject.and_then(|subject| subject.split(|letter: char| !letter.is_alphanumeric()).next());
             assert!(name.is_some_and(|name| changes.contains(&format!("{name}`"))), "the manual lacks {line}");

@@ -367,7 +367,7 @@ fn calls_around_a_broken_link_take_another_way_when_their_relay_dies() {
 
 #[test]
 fn calls_to_a_member_that_returns_do_not_take_the_way_of_an_earlier_detour() {
-    // While the member is gone, its link is mended, and the member through which it was reached dies.
+    // While the member is gone, its link is fixed, and the member through which it was reached dies.
     let plan = "plan 1
         world nodes=3 seeds=3 formed=yes arcs=2^10
         load rate=50 keys=uniform(1000) deadline=5s idempotent=50% handler=const(1ms)

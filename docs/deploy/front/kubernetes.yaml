@@ -42,7 +42,7 @@ spec:
               labelSelector:
                 matchLabels: { app: swimring }
       # The application is the native sidecar, not the node: Kubernetes stops sidecars last, after the node has drained them. It has
-      # no startup probe, because the node would start only after that, and the application may need the node's Redis door.
+      # no startup probe, because the node would start only after that, and the application may need the node's Redis port.
       initContainers:
         - name: app
           restartPolicy: Always

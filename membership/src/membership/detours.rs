@@ -116,7 +116,7 @@ impl Membership {
         self.send(target, Outgoing::Ping { seq, accusation: None, delivery: Delivery::Datagram });
     }
 
-    /// A search has to go on, or a member with a detour is to be pinged directly.
+    /// A search has to continue, or a member with a detour is to be pinged directly.
     pub(super) fn on_detour_due(&mut self, now: Instant, id: NodeId) {
         if self.detours.searches.contains_key(&id) {
             return self.search_on(now, id);

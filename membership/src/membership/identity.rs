@@ -282,7 +282,7 @@ impl Membership {
         self.give_up_name(Event::Superseded { by: rival.address });
     }
 
-    /// Stops this node for good, because another process has its name.
+    /// Stops this node permanently, because another process has its name.
     pub(super) fn give_up_name(&mut self, why: Event) {
         self.abandon_probes();
         self.me.stopped = true;

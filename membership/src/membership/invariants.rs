@@ -58,7 +58,7 @@ impl Membership {
     }
 
     fn assert_probes(&self) {
-        assert!(self.has_timer(Timer::ProbeRound), "the probe rounds go on");
+        assert!(self.has_timer(Timer::ProbeRound), "the probe rounds continue");
         for (seq, ..) in self.prober.in_flight() {
             assert!(self.has_timer(Timer::Probe(seq)), "each probe ends");
         }

@@ -1,6 +1,6 @@
 //! Slows gossip down while this node lacks CPU time.
 //!
-//! Overloaded nodes answer late, and are suspected. Each suspicion causes probes, rumours and rings at all nodes, which overload them further.
+//! Overloaded nodes answer late, and are suspected. Each suspicion causes probes, rumours and rings on all nodes, which overload them further.
 //! So a node whose timers are late gives probes more time and sends rumours less often, until its timers are punctual again.
 
 use core::time::Duration;

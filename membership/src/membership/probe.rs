@@ -471,7 +471,7 @@ impl Membership {
         probe.was_extended = probe.was_extended || in_doubt;
         probe.deadline = now + wait;
         probe.isolated |= isolated;
-        // Pings go on every quarter of the extension, in case some are lost.
+        // Pings continue every quarter of the extension, in case some are lost.
         self.timers.set(Timer::Probe(seq), now + wait / 4);
     }
 

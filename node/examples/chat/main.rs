@@ -53,7 +53,7 @@ impl Room {
     }
 
     fn since(&self, seen: u64) -> Option<Vec<(u64, Line)>> {
-        // A reader is ahead of a room that has expired and begun anew.
+        // A reader is ahead of a room that has expired and begun again.
         let seen = if seen > self.last { 0 } else { seen };
         (self.last > seen).then(|| self.lines.iter().filter(|(number, _)| *number > seen).cloned().collect())
     }

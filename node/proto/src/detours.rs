@@ -30,7 +30,7 @@ pub struct Detour {
     /// The member that passes it on.
     pub relay: SocketAddr,
     /// Whether the other end began to send through this relay, and this end only answers in the same way. The other end must not take
-    /// this for a reason to go on, or neither would ever send directly again.
+    /// this for a reason to continue, or neither would ever send directly again.
     pub is_answer: bool,
 }
 

@@ -364,7 +364,7 @@ impl<T, B: AsRef<[u8]> + Clone> Link<T, B> {
         let mut over = CutOff { lost: Vec::new(), unsent: Vec::new() };
         let is_dialled = self.conns.is_empty() && self.queued.len() > 0;
         self.unconnected_since = is_dialled.then(|| self.unconnected_since.unwrap_or(now));
-        // An idle link goes on, to forget the deadlines of attempts that have ended. Each of them would cause a check.
+        // An idle link continues, to forget the deadlines of attempts that have ended. Each of them would cause a check.
         if self.earliest.is_none_or(|earliest| earliest > now && self.in_flight_count() > 0) {
             return (over, None);
         }

@@ -108,15 +108,15 @@ impl From<MemberReport> for Option<Report> {
 #[serde(default)]
 pub struct EffectReport {
     pub name: String,
-    /// Those that have neither ended nor failed for good.
+    /// Those that have neither ended nor failed permanently.
     pub waiting: u64,
     /// Those of `waiting` whose last attempt has ended with an error.
     pub failing: u64,
-    /// Those that have failed for good, and stay with their values.
+    /// Those that have failed permanently, and stay with their values.
     pub failed: u64,
     /// For how long the first one has been due, or has been failing.
     pub late_s: u64,
-    /// Those that have failed for good here, whatever became of them. It is 0 again ten minutes after the last one.
+    /// Those that have failed permanently here, whatever became of them. It is 0 again ten minutes after the last one.
     pub recent_failures: u64,
 }
 
@@ -302,7 +302,7 @@ pub struct EpochsReport {
     pub fitting_copies: u8,
 }
 
-/// Values that are gone for good, because all members that had them came back empty or were given up.
+/// Values that are gone permanently, because all members that had them came back empty or were given up.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct LostValues {
     pub members: BTreeSet<String>,

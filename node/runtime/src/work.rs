@@ -189,7 +189,7 @@ impl Work {
         Ok(offer)
     }
 
-    /// Withdraws all offers for good, and waits until their tasks have ended.
+    /// Withdraws all offers permanently, and waits until their tasks have ended.
     pub async fn finish(&self) {
         self.leaving.cancel();
         self.finished.cancelled().await;

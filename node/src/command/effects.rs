@@ -1,4 +1,4 @@
-//! `swimring effects`: the effects and messages that have failed for good.
+//! `swimring effects`: the effects and messages that have failed permanently.
 
 use std::process::ExitCode;
 
@@ -82,11 +82,11 @@ pub(super) fn run(args: &EffectsArgs) -> Result<ExitCode, Failure> {
     if listing.effects.is_empty() && (args.retry || args.discard) {
         return Err(Failure(
             PROBLEM_FOUND,
-            "no such effect has failed for good; `swimring effects` lists those that have".into(),
+            "no such effect has failed permanently; `swimring effects` lists those that have".into(),
         ));
     }
     if listing.effects.is_empty() && !args.options.json {
-        errln!("swimring: no {}effect has failed for good", if query.is_empty() { "" } else { "such " });
+        errln!("swimring: no {}effect has failed permanently", if query.is_empty() { "" } else { "such " });
     }
     Ok(ExitCode::SUCCESS)
 }

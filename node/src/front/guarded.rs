@@ -24,7 +24,7 @@ use super::visit::Visit;
 /// How long a client may take for a request head, from its first byte on.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 const TOO_SLOW: &[u8] = b"HTTP/1.1 408 Request Timeout\r\nconnection: close\r\nx-swimring-outcome: not_executed\r\ncontent-length: 0\r\n\r\n";
-/// How long a client may go on sending after the last response. A connection that is closed with unread bytes is reset, and the client may
+/// How long a client may continue sending after the last response. A connection that is closed with unread bytes is reset, and the client may
 /// lose that response.
 const LINGER: Duration = Duration::from_secs(2);
 

@@ -43,7 +43,7 @@ pub struct FrontSettings {
     /// Whether each request is logged when it ends, at the level `INFO` with the target [`ACCESS_LOG_TARGET`](super::ACCESS_LOG_TARGET).
     /// Default: no.
     pub access_log: bool,
-    /// How long requests may go on once their instance or this node leaves, or their key has moved. A shorter time cuts off long requests, a
+    /// How long requests may continue once their instance or this node leaves, or their key has moved. A shorter time cuts off long requests, a
     /// longer one slows deploys. Default: 30 s.
     pub drain: Duration,
     /// How long an instance may take to begin its response, once it has the whole request. Default: 5 min, for long polls.

@@ -68,7 +68,7 @@ impl<B: Body<Data = Bytes> + Send + Unpin + 'static> Sender<B> {
         }
     }
 
-    /// Closes a connection whose request has not finished. With HTTP/2, hyper would go on sending the body, which keeps the request open
+    /// Closes a connection whose request has not finished. With HTTP/2, hyper would continue sending the body, which keeps the request open
     /// at both ends.
     pub(crate) fn abort(self) {
         if let Self::Http2(_, tasks) = self {

@@ -1,4 +1,4 @@
-//! The application's router at the owner of a key. It routes a request anew, as if it were still inside the outer routers.
+//! The application's router at the owner of a key. It routes a request again, as if it were still inside the outer routers.
 
 use std::any::Any;
 use std::convert::Infallible;

@@ -1,6 +1,6 @@
 //! What the server and the outer routers have found out about a request, as a value that can travel to the owner of its key.
 //!
-//! axum keeps it in extensions. Some have private types, so this module reads them through extractors, and lets a router create them anew.
+//! axum keeps it in extensions. Some have private types, so this module reads them through extractors, and lets a router create them again.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;

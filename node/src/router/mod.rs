@@ -107,7 +107,7 @@ struct Wrapped {
 }
 
 impl AtOwner {
-    /// A service that finds the key of each request with `key_from`. `name` is the same at all nodes, and follows the rules of
+    /// A service that finds the key of each request with `key_from`. `name` is the same on all nodes, and follows the rules of
     /// [`Builder::service`].
     pub fn new(name: &str, key_from: KeyFrom) -> Self {
         Self {
@@ -120,7 +120,7 @@ impl AtOwner {
         }
     }
 
-    /// How long a streaming gRPC call may go on after its key has moved, and any response without a length after
+    /// How long a streaming gRPC call may continue after its key has moved, and any response without a length after
     /// [`end_streams`](Self::end_streams). Default: 30 s.
     #[must_use]
     pub fn drain(self, drain: Duration) -> Self {

@@ -1,4 +1,4 @@
-//! Lists, retries and discards the effects that have failed for good, for `swimring effects`.
+//! Lists, retries and discards the effects that have failed permanently, for `swimring effects`.
 
 use axum::extract::{Query, State};
 use axum::http::StatusCode;

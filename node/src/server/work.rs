@@ -25,7 +25,7 @@ use crate::{Schedule, Swimring};
 /// The header that tells two jobs with one name apart. A node of 0.1.3 would refuse a parameter that it does not know.
 #[doc(hidden)]
 pub const PROGRAM: &str = "x-swimring-program";
-/// How often the client hears for how long it may go on.
+/// How often the client hears for how long it may continue.
 const LEASE_EVERY: Duration = Duration::from_millis(200);
 /// How long the node keeps the shards of a client whose stream has ended, so that the client can end their processes.
 const KEPT_AFTER_STREAM: Duration = Duration::from_millis(500);
@@ -226,7 +226,7 @@ struct Client {
     events: mpsc::UnboundedSender<Event>,
     /// Cancelled when its stream has ended.
     gone: CancellationToken,
-    /// How long a run may go on when its shard has to move, before it is told to stop.
+    /// How long a run may continue when its shard has to move, before it is told to stop.
     finishes_within: Duration,
 }
 

@@ -32,7 +32,7 @@ impl Runtime for QuicRuntime {
     }
 }
 
-/// A timer that is registered anew for each deadline.
+/// A timer that is registered again for each deadline.
 ///
 /// `Sleep::reset` leaves a postponed timer in its slot of tokio's timer wheel until that slot is due. Its place among the timers of
 /// one millisecond then depends on the real time at which the wheel began.

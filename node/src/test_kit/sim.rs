@@ -40,7 +40,7 @@ const LARGE_STORE_BYTES: usize = 64 * 1_024;
 /// A simulated cluster. Its nodes are called `n0`, `n1` and so on, and are named by these numbers.
 ///
 /// Each node has a tokio runtime of its own, whose clock advances only while the test waits. A `tokio::time::Instant` means the
-/// same in the test and at all nodes, to within a millisecond. Clones are the same cluster.
+/// same in the test and on all nodes, to within a millisecond. Clones are the same cluster.
 #[derive(Clone)]
 pub struct Sim(Arc<Shared>);
 
@@ -545,7 +545,7 @@ impl Sim {
 /// What a node does at SIGTERM, unless the test has its own handler.
 async fn shut_down(node: &Swimring) {
     if node.values.store().is_some_and(|store| store.data().bytes >= LARGE_STORE_BYTES) {
-        // If values are left, `leave` goes on waiting for them.
+        // If values are left, `leave` continues waiting for them.
         node.hand_over().await;
     }
     node.leave(GRACE).await;

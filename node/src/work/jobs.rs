@@ -221,7 +221,7 @@ impl Job {
                     WARN,
                     event = "job_clock",
                     job,
-                    "the last run of a job is in the future: check the clocks; the job goes on from now"
+                    "the last run of a job is in the future: check the clocks; the job continues from now"
                 );
                 self.write(|record| record.skip_to(now, self.times())).await;
                 continue;

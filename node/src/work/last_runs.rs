@@ -53,7 +53,7 @@ impl LastRun {
                 Err(problem) => problem,
             };
             if !self.is_needed() || matches!(problem, MapError::MayBeMissing) {
-                tracing::debug!(job = self.key, %problem, "a job goes on without the map of 0.1.3");
+                tracing::debug!(job = self.key, %problem, "a job continues without the map of 0.1.3");
                 return None;
             }
             if !std::mem::replace(&mut has_warned, true) {

@@ -146,7 +146,7 @@ fn a_seed_that_is_left_alone_says_how_to_begin_anew() {
     let new = addresses::<1>();
     let b = start(&testbed, "new", &seeds, &new[0]);
     wait_for_first_line(&a, &["wait for silent seeds"]);
-    eventually("they go on with a gap", Duration::from_secs(50), || {
+    eventually("they continue with a gap", Duration::from_secs(50), || {
         status(&a).0.contains("began without").then_some(())
     });
     wait_for_agreement(&[&a, &b], 2);

@@ -206,7 +206,7 @@ async fn an_operator_sees_a_failed_effect_retries_it_and_discards_it() {
     let shows = |command: &[&str], expected: &str| {
         eventually(expected, TIMEOUT, || text(&output(command).stdout).contains(expected).then_some(()));
     };
-    shows(&["status"], "1 effect trip.charge has failed for good");
+    shows(&["status"], "1 effect trip.charge has failed permanently");
     shows(&["effects"], "trip.charge of trips t7, attempt 1: the card is declined");
     shows(&["get", "--map", "trips", "t7"], "\"argument\": 900");
     assert_eq!(output(&["effects", "--discard"]).status.code(), Some(2), "it needs a name or an id");

@@ -1,4 +1,4 @@
-//! A `tokio::time::Instant` means the same in the test and at all nodes.
+//! A `tokio::time::Instant` means the same in the test and on all nodes.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! With the majority rule, at most one side of a partition goes on, and changes of the members need no operator.
+//! With the majority rule, at most one side of a partition continues, and changes of the members need no operator.
 
 use std::time::Duration;
 

@@ -23,7 +23,7 @@ fn lists(node: &Swimring) -> Map<str, Vec<u64>> {
     node.map("lists")
 }
 
-/// Appends numbers through any node while the faults go on. Checks that each acknowledged one is there, and none twice.
+/// Appends numbers through any node while the faults continue. Checks that each acknowledged one is there, and none twice.
 async fn append_under(sim: &Sim, faults: Faults, duration: Duration) {
     let end = sim.elapsed() + duration;
     let load = async {

@@ -72,7 +72,7 @@ fn a_task_does_not_go_on_after_a_pause_in_which_it_was_replaced() {
         assert_ne!(ledger.node_of(0), first);
         sim.resume(first);
         sleep(5 * SECOND).await;
-        assert_eq!(ledger.node_of(0), first, "it has started anew");
+        assert_eq!(ledger.node_of(0), first, "it has started again");
         ledger.assert_clean();
     });
 }

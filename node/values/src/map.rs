@@ -121,7 +121,7 @@ impl<K: AsRef<[u8]> + ?Sized, V: Serialize + DeserializeOwned> Map<K, V> {
         self
     }
 
-    /// When values expire that are written through this handle. Each write of a key starts anew. Default: never.
+    /// When values expire that are written through this handle. Each write of a key starts again. Default: never.
     #[must_use]
     pub fn expires_after(mut self, ttl: Duration) -> Self {
         self.raw.policy = self.raw.policy.with_ttl(ttl);

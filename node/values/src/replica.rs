@@ -141,7 +141,7 @@ impl<W> Replica<W> {
         self.stored.entries.get(now, key_hash, key)
     }
 
-    /// The next caller that can go on: its copies exist, its claim has ended, or its key has another owner.
+    /// The next caller that can continue: its copies exist, its claim has ended, or its key has another owner.
     pub fn poll_released(&mut self) -> Option<W> {
         self.stored.released.pop()
     }

@@ -62,7 +62,7 @@ const RETRY_AFTER: Duration = Duration::from_millis(5);
 /// MiB.
 const OWN_PAGES_FROM: usize = 128 * 1_024;
 
-/// What waits for a replica. It goes on once all its clones are dropped, so an answer that waits for many copies is woken once.
+/// What waits for a replica. It continues once all its clones are dropped, so an answer that waits for many copies is woken once.
 pub type Caller = Arc<Doubt>;
 
 /// Sends a message only if the caller's operation may not last.
@@ -77,7 +77,7 @@ impl Doubt {
     }
 }
 
-/// A caller, and what completes when it may go on.
+/// A caller, and what completes when it may continue.
 #[doc(hidden)]
 pub fn caller() -> (Caller, oneshot::Receiver<()>) {
     let (sender, released) = oneshot::channel();
@@ -195,7 +195,7 @@ impl Store {
     }
 
     /// Saves the values in a directory, so that they survive a stop of the whole cluster. A power cut costs the last second at most. Set it
-    /// at all nodes, before the store is given to `Builder::store`. Default: values are in memory only.
+    /// on all nodes, before the store is given to `Builder::store`. Default: values are in memory only.
     ///
     /// The node then takes no keys until the nodes with the other saved values are there.
     #[must_use]
@@ -347,7 +347,7 @@ impl Store {
         self.0.node.get().map(|(_, clock)| clock.time_of_day()).unwrap_or_default()
     }
 
-    /// Wakes the callers that can go on, and the tasks that have something to do. Called after every change.
+    /// Wakes the callers that can continue, and the tasks that have something to do. Called after every change.
     fn release(&self, now: Instant, mut held: Locked<'_>) {
         if held.replica.as_ref().is_some_and(Replica::follows_epochs) {
             self.tell_voters(&mut held);

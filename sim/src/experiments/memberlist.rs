@@ -1,7 +1,7 @@
 //! A model of HashiCorp's memberlist, for comparison only: SWIM with memberlist's probe loop, which runs one probe at a time.
 //! Each part of Lifeguard (Dadgar, Phillips, Currey: arXiv 1707.00788) can be switched on.
 //!
-//! A blocked member stops just before it sends and just after it receives, while its timers go on. Each of its loops waits
+//! A blocked member stops just before it sends and just after it receives, while its timers continue. Each of its loops waits
 //! with its next message, and incoming packets queue up. When the block ends, both continue.
 
 use std::collections::{BTreeMap, VecDeque};

@@ -74,7 +74,7 @@ described! {
     Rule {
         Detection: "operations fail for a while after a fault begins or ends",
         NotReady: "the caller, or a node with the key, is not ready",
-        Isolation: "a node that hears nobody waits before it goes on alone",
+        Isolation: "a node that hears nobody waits before it continues alone",
         EjectionLimit: "a member is not ejected by one accuser, or while half of the members are",
         PoorLink: "the caller, or a node with the key, has a lossy or slow link",
         StoreFull: "a full store refuses writes, or evicts values",

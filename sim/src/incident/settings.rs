@@ -27,7 +27,7 @@ pub(crate) struct Settings {
     pub(super) detection: Duration,
     /// Whether a single crash has to be over much sooner: in a small cluster in a LAN, whose links and disks are not limited.
     pub(super) has_quick_failover: bool,
-    /// How long a node that hears nobody may wait before it goes on alone.
+    /// How long a node that hears nobody may wait before it continues alone.
     pub(super) isolation: Duration,
     /// How long all replicas of the stored data take through one link or disk.
     rebalancing: Duration,

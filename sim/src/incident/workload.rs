@@ -20,7 +20,7 @@ use super::stored::StoredValues;
 const POLL_EVERY: Duration = Duration::from_millis(100);
 /// Between the first writes and the script, so that these are saved and shards run.
 const WARM_UP: Duration = Duration::from_secs(4);
-/// How long the load goes on in the settled cluster after the last step.
+/// How long the load continues in the settled cluster after the last step.
 const TAIL: Duration = Duration::from_secs(3);
 const GAPS_CLOSE_WITHIN: Duration = Duration::from_secs(30);
 /// Longer than the longest pause between two attempts of an effect or a message.

@@ -26,7 +26,7 @@ const FORMER_PROPERTIES: [(Family, &str, Property); 5] = [
 #[serde(rename_all = "lowercase")]
 #[non_exhaustive]
 pub enum Family {
-    /// Partitions in which all sides go on serving.
+    /// Partitions in which all sides continue serving.
     Partitions,
     /// Partitions with the majority rule, while members come and go.
     Majority,

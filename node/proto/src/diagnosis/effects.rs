@@ -38,12 +38,12 @@ impl Survey {
 fn failed(name: &str, total: &Total<'_>) -> Option<Problem> {
     let EffectReport { failed, recent_failures, .. } = total.counts;
     if failed > 0 {
-        let text = format!("{} failed for good", effects_have(failed, name));
+        let text = format!("{} failed permanently", effects_have(failed, name));
         let advice = "`swimring effects` lists the values and the reasons. Mend the cause and add --retry, or give up with --discard";
         return Some(problem(Severity::Warning, kinds::EFFECTS_FAILED, &total.members, text, advice));
     }
     (recent_failures > 0).then(|| {
-        let text = format!("{} recently failed for good", effects_have(recent_failures, name));
+        let text = format!("{} recently failed permanently", effects_have(recent_failures, name));
         let advice = "a method of the application or an operator has handled that. `swimring events` has the ids";
         problem(Severity::Note, kinds::EFFECTS_HANDLED, &total.members, text, advice)
     })
@@ -54,7 +54,7 @@ fn delayed(name: &str, total: &Total<'_>) -> Option<Problem> {
     if late_s > LATE_MAX_S {
         let text = format!("{} not ended, and one is {} late", effects_have(waiting, name), duration(late_s));
         let advice = if failing > 0 {
-            "their attempts end with errors, which `swimring get --map MAP KEY` shows. They go on when the cause is mended"
+            "their attempts end with errors, which `swimring get --map MAP KEY` shows. They continue when the cause is fixed"
         } else {
             "check that all members register the effect, and raise `Effect::at_once` if its handler is slow"
         };

@@ -36,7 +36,7 @@ impl Survey {
         self.death_impact().is_some_and(|impact| impact.loses_values)
     }
 
-    /// Whether keys go on from saved files after a loss.
+    /// Whether keys continue from saved files after a loss.
     pub(super) fn may_lose_only_writes(&self) -> bool {
         let owners = self.members.iter().filter(|member| member.share > 0.0);
         let mut stores = owners.filter_map(|owner| owner.report.basics.as_ref()?.data.as_ref());
@@ -85,7 +85,7 @@ impl Survey {
         self.members.iter().flat_map(|member| &member.report.gap_members).collect()
     }
 
-    /// Absent members may be cut off, and their restart would then lose the missing values for good.
+    /// Absent members may be cut off, and their restart would then lose the missing values permanently.
     pub(super) fn absent_holders(&self) -> Option<String> {
         let is_absent = |name: &&String| !is_seed(name) && self.members.iter().all(|member| member.name != **name);
         let absent = Vec::from_iter(self.gap_members().into_iter().filter(is_absent));
@@ -100,7 +100,7 @@ impl Survey {
         let lost = Vec::from_iter(lost);
         if lost.iter().all(|member| is_seed(member)) {
             let text = format!("values may be missing: the cluster began without its seeds at {}", names(&lost));
-            let advice = "start these seeds, or open the network to them. If they are gone for good, remove them from the seeds, \
+            let advice = "start these seeds, or open the network to them. If they are gone permanently, remove them from the seeds, \
                           and run `swimring data give-up`";
             return Some(problem(Severity::Warning, kinds::GAPS, &lost, text, advice));
         }
@@ -114,12 +114,12 @@ impl Survey {
             );
             let advice = "restart these nodes one at a time on their volumes. If they are back on these already, \
                           restart them on the directories that they used in between. \
-                          Only if no better files exist, go on from the present ones with `swimring data resume`";
+                          Only if no better files exist, continue from the present ones with `swimring data resume`";
             return Some(problem(Severity::Warning, kinds::GAPS, &lost, text, advice));
         }
         let text = format!("the values of some keys may be missing: they were only at {}", names(&lost));
         let advice = "do not restart those that still run, and start the others, with their files if they save. Until then such keys read as absent, or are refused \
-                      with --majority. If the members or their files are lost for good, run `swimring data give-up`";
+                      with --majority. If the members or their files are lost permanently, run `swimring data give-up`";
         Some(problem(Severity::Warning, kinds::GAPS, &lost, text, advice))
     }
 

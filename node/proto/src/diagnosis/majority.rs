@@ -58,7 +58,7 @@ impl Survey {
                     "no keys are served at {who}: no majority of the {voters} voters is reachable from there{remark}"
                 ),
                 "repair the network, or start the missing members. Restart those that run on empty directories on their volumes. \
-                 Only if these or their state directories are gone for good, run `swimring majority reset` at one of the remaining nodes",
+                 Only if these or their state directories are gone permanently, run `swimring majority reset` at one of the remaining nodes",
             ),
         };
         Some(found)
@@ -184,7 +184,7 @@ impl Survey {
         })
     }
 
-    /// The members that would go on without a majority, while others would not.
+    /// The members that would continue without a majority, while others would not.
     pub(super) fn members_without_rule(&self) -> Option<Problem> {
         self.obeying().next()?;
         let without = self.members.iter().filter(|member| member.answered && member.report.majority.is_none());
@@ -194,7 +194,7 @@ impl Survey {
             return None;
         }
         let text =
-            format!("both sides of a partition may still go on: the majority rule is off at {}", names(&without));
+            format!("both sides of a partition may still continue: the majority rule is off at {}", names(&without));
         let advice = "restart these members with --majority, on 0.1.3 or later";
         Some(problem(Severity::Warning, kinds::MAJORITY_RULE_OFF, &without, text, advice))
     }

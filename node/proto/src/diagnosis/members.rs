@@ -106,8 +106,8 @@ fn waits_for_its_cluster(member: &SurveyedMember) -> Problem {
         );
     }
     let advice = format!(
-        "start the other members. If they run, correct --seed, the firewalls, the certificate or the token. If they are lost for good, \
-         start a new node with the same --seed as {name}: the two begin anew within 30 s"
+        "start the other members. If they run, correct --seed, the firewalls, the certificate or the token. If they are lost permanently, \
+         start a new node with the same --seed as {name}: the two begin again within 30 s"
     );
     problem(Severity::Error, kinds::JOINING, [name], text, &advice)
 }

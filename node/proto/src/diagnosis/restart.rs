@@ -1,4 +1,4 @@
-//! Whether a rolling restart may go on with the next member.
+//! Whether a rolling restart may continue with the next member.
 
 use swimring_membership::{Phase, State};
 

@@ -39,7 +39,7 @@ impl Survey {
             nodes => (
                 format!("no values are served yet: the cluster waits for the saved values of {}", names(nodes)),
                 "start these nodes on their volumes: if they run already, their directories are empty or old. Or copy their files into the \
-                 --save directory of another node, and restart that. To go on without them, run `swimring data resume`; values that \
+                 --save directory of another node, and restart that. To continue without them, run `swimring data resume`; values that \
                  only they have are missing then",
             ),
         };

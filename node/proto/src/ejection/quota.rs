@@ -21,7 +21,7 @@ impl Cluster for Membership {
         Self::is_overloaded(self)
     }
 
-    /// Impaired members queue up in the same order at all nodes: the ejected ones first, and then by id.
+    /// Impaired members queue up in the same order on all nodes: the ejected ones first, and then by id.
     fn can_do_without_me(&self) -> bool {
         let own = self.record();
         let others = || {
@@ -30,7 +30,7 @@ impl Cluster for Membership {
                 .map(|(_, member)| member)
                 .filter(|member| member.state.is_present() && member.record.id() != own.id())
         };
-        // The store of an earlier release would go on waiting for this node.
+        // The store of an earlier release would continue waiting for this node.
         if others().any(|member| !member.record.formats().contains(Formats::EJECTION)) {
             return false;
         }

@@ -44,7 +44,7 @@ pub struct JobReport {
     pub shards: u32,
     pub schedule: String,
     pub troubles: BTreeSet<Trouble>,
-    /// The oldest run that goes on.
+    /// The oldest run that continues.
     pub running: Option<Run>,
     /// The last run: one that has failed, if any shard's has.
     pub last: Option<FinishedRun>,

@@ -195,7 +195,7 @@ impl<L: Posted> KeyTasks<L> {
         self.has_successor() || self.claim.await_all()
     }
 
-    /// Stops all tasks for good.
+    /// Stops all tasks permanently.
     pub fn withdraw(&mut self, now: Instant) {
         self.is_withdrawn = true;
         self.review_all(now, None);
@@ -211,7 +211,7 @@ impl<L: Posted> KeyTasks<L> {
         may_run_any && self.view.routes_by_id(Some(self.service)).owner(key.hash) == Some(self.view.me().node)
     }
 
-    /// Ends the tasks that must not go on, and asks anew for the keys that wait.
+    /// Ends the tasks that must not continue, and asks again for the keys that wait.
     fn review_all(&mut self, now: Instant, interruption: Option<Interruption>) {
         self.claim.renew(self.plan.digest, &self.plan.peers);
         self.moved.clear();

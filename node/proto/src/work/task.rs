@@ -57,7 +57,7 @@ impl Task {
         Self { shards, state: State::Running, last_failure: None }
     }
 
-    /// Whether the task is meant to go on.
+    /// Whether the task is meant to continue.
     pub(super) fn is_active(&self) -> bool {
         matches!(self.state, State::Running | State::Resting { .. })
     }

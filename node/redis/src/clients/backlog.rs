@@ -21,7 +21,7 @@ const CLIENT_BYTES_MAX: usize = 128 << 20;
 const NODE_BYTES_MAX: usize = 512 << 20;
 /// How long a client may stall at these limits before its waiting commands or its answers are dropped.
 const FULL_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long a client may take no answers, even if it goes on sending.
+/// How long a client may take no answers, even if it continues sending.
 const STALL_MAX: Duration = Duration::from_secs(120);
 /// How much is read at a time.
 const READ_BYTES: usize = 256 << 10;

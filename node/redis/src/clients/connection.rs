@@ -231,7 +231,7 @@ impl<S: Stream> Connection<'_, S> {
         end(&mut self.stream).await;
     }
 
-    /// Waits for input or an event. Returns whether the connection goes on.
+    /// Waits for input or an event. Returns whether the connection continues.
     async fn wait_for_input(&mut self, stage: Stage) -> bool {
         if self.input_peak > KEPT_INPUT_BYTES_MAX && self.input.len() <= BUFFER_BYTES {
             self.input = BytesMut::from(&self.input[..]);

@@ -103,7 +103,7 @@ fn has(set: &Set, byte: u8) -> bool {
     set[usize::from(byte / 64)] >> (byte % 64) & 1 == 1
 }
 
-/// Reads a set up to its `]`. Returns it with what follows. A set without an end goes on to the end.
+/// Reads a set up to its `]`. Returns it with what follows. A set without an end continues to the end.
 fn read_set(rest: &[u8]) -> (Set, &[u8]) {
     let is_inverse = rest.starts_with(b"^");
     let mut rest = rest.strip_prefix(b"^").unwrap_or(rest);

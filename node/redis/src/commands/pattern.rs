@@ -1,6 +1,6 @@
 //! The patterns of Lua's `string.find`, as scripts use them: `%a+`, `[^,]*`, `(%d+)-`, `%b()`.
 //!
-//! Lua's own matcher can run for hours, or until the stack is full. This one regularly asks its caller whether to go on.
+//! Lua's own matcher can run for hours, or until the stack is full. This one regularly asks its caller whether to continue.
 
 use std::ops::{Range, RangeInclusive};
 
@@ -18,7 +18,7 @@ pub enum Problem<S> {
     /// The pattern is not valid, or too complex.
     #[error("{0}")]
     Pattern(&'static str),
-    /// The caller did not want to go on.
+    /// The caller did not want to continue.
     #[error("stopped")]
     Stopped(S),
 }

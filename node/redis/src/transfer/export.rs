@@ -225,7 +225,7 @@ pub async fn page(values: &Values, from: &Position, expected: usize, allow_dead:
         if !awaited.is_empty() && values.store().is_some_and(|store| store.follows_epochs()) {
             return Err(format!(
                 "under the majority rule, no export is possible while keys wait for these members: {awaited}; bring them back, \
-                 or run `swimring data give-up` if they are lost for good"
+                 or run `swimring data give-up` if they are lost permanently"
             ));
         }
         let dead = if allow_dead { String::new() } else { missed_members(node, expected).await.join(", ") };
@@ -239,7 +239,7 @@ pub async fn page(values: &Values, from: &Position, expected: usize, allow_dead:
         if !allow_dead && !awaited.is_empty() {
             return Err(format!(
                 "values may be missing that only these members have: {awaited}; bring them back, or run `swimring data give-up` \
-                 if they are lost for good, or use --allow-dead to export what the others have"
+                 if they are lost permanently, or use --allow-dead to export what the others have"
             ));
         }
         match attempt {

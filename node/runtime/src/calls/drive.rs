@@ -38,7 +38,7 @@ struct PendingAttempt {
     seq: u64,
 }
 
-/// The state of this node, as [`OutboundCall`] sees it. Made anew after every wait.
+/// The state of this node, as [`OutboundCall`] sees it. Made again after every wait.
 struct LocalState<'a> {
     calls: &'a Arc<Calls>,
     service: Option<OfferId>,

@@ -102,7 +102,7 @@ impl Reader {
         calls.inbound.admission().complete(now, ticket.permit);
     }
 
-    /// Lets the calls that wait go on, and answers those that end.
+    /// Lets the calls that wait continue, and answers those that end.
     pub(super) fn poll_waiting(&mut self, context: &mut Context<'_>) {
         if self.waiting.is_empty() {
             return;
@@ -142,7 +142,7 @@ impl Reader {
     }
 }
 
-/// Handlers go on when their connection ends, as they do in tasks.
+/// Handlers continue when their connection ends, as they do in tasks.
 impl Drop for Reader {
     fn drop(&mut self) {
         self.start_tasks();

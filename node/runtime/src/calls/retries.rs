@@ -37,7 +37,7 @@ impl Retries {
         let ending = calls.ending();
         tokio::select! {
             biased;
-            // The next attempt then fails for good.
+            // The next attempt then fails permanently.
             () = ending.cancelled() => {}
             () = calls.within(calls.clock.wait_until(until.min(self.deadline))) => {}
         }

@@ -1,6 +1,6 @@
 //! Calls that began in the reading task of a lane and have to wait, most of them for the copy of a write.
 //!
-//! They stay in that task for a short time. So they need no task and no timer of their own, and those that go on together are answered in one
+//! They stay in that task for a short time. So they need no task and no timer of their own, and those that continue together are answered in one
 //! packet. A call that waits longer gets a task, which also ends it at its deadline or cancellation.
 
 use std::pin::Pin;

@@ -22,7 +22,7 @@ pub(crate) enum ControlRequest {
     Seeds(Vec<SocketAddr>),
     /// The seeds may leave out members that are down, so one silent seed may stand for a whole cluster.
     SeedsAreListed,
-    /// Give up the keys for good. Answered once the published view says so.
+    /// Give up the keys permanently. Answered once the published view says so.
     Drain(oneshot::Sender<()>),
     /// Give up the keys while this is true. Answered once the published view says so.
     Cordon(bool, oneshot::Sender<()>),
@@ -156,7 +156,7 @@ impl Driver {
                 self.log,
                 WARN,
                 event = "majority_reset",
-                "an operator has let this node go on without a majority"
+                "an operator has let this node continue without a majority"
             );
             if !self.control.membership().is_joined() {
                 self.begin_alone(now);

@@ -34,7 +34,7 @@ pub(super) async fn follow_departures(host: Host) {
     }
 }
 
-/// The news that a member has left may be false. It then refutes that, and goes on answering meanwhile.
+/// The news that a member has left may be false. It then refutes that, and continues answering meanwhile.
 async fn forget_once_silent(calls: Arc<Calls>, peer: Peer, process: Instance) {
     loop {
         tokio::time::sleep(LAST_RESPONSES_TIMEOUT).await;

@@ -48,7 +48,7 @@ impl StreamRequest {
         Self { idle, ..self }
     }
 
-    /// How long the stream may go on after [`LongStream::ending`], before it is cut off. A node that leaves waits that long for it,
+    /// How long the stream may continue after [`LongStream::ending`], before it is cut off. A node that leaves waits that long for it,
     /// within its grace period. Default: 5 s.
     pub fn drain(self, drain: Duration) -> Self {
         Self { drain, ..self }

@@ -20,7 +20,7 @@ pub(crate) type Handle = Box<dyn Starter>;
 
 /// What a [`Handle`] can do.
 pub(crate) trait Starter: Send {
-    /// Whether the layers of the service take a call. After an error the service has failed for good, and the handle must be dropped.
+    /// Whether the layers of the service take a call. After an error the service has failed permanently, and the handle must be dropped.
     fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), HandlerError>>;
 
     /// Begins a call once the service is ready. Returns its answer, or the rest if it has to wait. Takes the request as late as it can, because

@@ -190,7 +190,7 @@ pub fn method_took(method: &str, took: Duration) {
 
 static EFFECT_NAMES: LabelValues = LabelValues::new();
 
-/// Counts an attempt of an effect. Outcomes: `done`, `error`, and `failed` for good.
+/// Counts an attempt of an effect. Outcomes: `done`, `error`, and `failed` permanently.
 pub fn effect_attempt(effect: &str, outcome: &'static str) {
     counter!(EFFECT_ATTEMPTS, "effect" => EFFECT_NAMES.admit(effect), "outcome" => outcome).increment(1);
 }

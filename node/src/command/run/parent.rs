@@ -31,7 +31,7 @@ const CHECK_EVERY: Duration = Duration::from_millis(50);
 pub(super) struct Start {
     pub(super) command: Vec<OsString>,
     pub(super) lease_until: Duration,
-    /// How long other processes may go on after the command has ended, before they get SIGTERM.
+    /// How long other processes may continue after the command has ended, before they get SIGTERM.
     pub(super) linger: Duration,
     /// The limit of open files before `swimring run` has raised its own.
     pub(super) files_max: Option<u64>,
@@ -39,7 +39,7 @@ pub(super) struct Start {
 
 #[derive(Serialize, Deserialize)]
 pub(super) enum Order {
-    /// The processes may go on until this time of [`uptime`].
+    /// The processes may continue until this time of [`uptime`].
     Lease(Duration),
     Stop,
     Kill,

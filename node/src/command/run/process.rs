@@ -28,7 +28,7 @@ const DUE_MS: &str = "SWIMRING_DUE_MS";
 pub(in crate::command) const VARIABLES: [&str; 5] = [SHARD, SHARDS, FENCE, DUE_MS, RUN];
 
 const LEASE_TOLD_EVERY: Duration = Duration::from_millis(200);
-/// How long the processes that a command leaves behind may go on. A shard starts again only after that.
+/// How long the processes that a command leaves behind may continue. A shard starts again only after that.
 const JOB_LINGER: Duration = Duration::from_secs(10);
 const SHARD_LINGER: Duration = Duration::from_secs(1);
 /// A service manager may signal the command before it signals `swimring run`.

@@ -116,7 +116,7 @@ impl Stage {
         }
     }
 
-    /// Returns when the last step has ended. The history goes on until the test ends.
+    /// Returns when the last step has ended. The history continues until the test ends.
     pub async fn play(&self, script: &Script) {
         self.begin_history(script);
         self.begin_metering(script);

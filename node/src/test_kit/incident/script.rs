@@ -261,7 +261,7 @@ keywords! {
         /// One node after the other leaves and starts again.
         Deploy = "deploy",
         Pause = "pause",
-        /// The application blocks all workers of its runtime. Gossip goes on.
+        /// The application blocks all workers of its runtime. Gossip continues.
         Stuck = "stuck",
         Cordon = "cordon",
     }

@@ -14,7 +14,7 @@ const MAX_CALM: Duration = Duration::from_secs(2);
 const BRIEF: Duration = Duration::from_secs(1);
 /// Around this time into an outage at the latest, nodes with the default preset declare a member dead.
 const DETECTED: Duration = Duration::from_secs(8);
-/// How long an outage goes on at most after its nodes were declared dead.
+/// How long an outage continues at most after its nodes were declared dead.
 const MAX_DEAD: Duration = Duration::from_secs(10);
 
 /// The kinds of faults that [`Sim::random_faults`] chooses from.

@@ -166,7 +166,7 @@ async fn converse(proxy: &Node) {
     let (messages, mut answer) = begin_call(proxy).await;
     let mut echo = async |frame| {
         messages.send(Ok(frame)).expect("the call runs");
-        answer.frame().await.expect("the answer goes on").expect("it is not cut off")
+        answer.frame().await.expect("the answer continues").expect("it is not cut off")
     };
     for message in [&b"\0\0\0\0\x01a"[..], b"\0\0\0\0\x02bc"].map(Bytes::from) {
         assert_eq!(echo(Frame::data(message.clone())).await.data_ref(), Some(&message));

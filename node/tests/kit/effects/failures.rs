@@ -78,7 +78,7 @@ fn a_service_that_is_down_gets_few_attempts_and_no_flood_afterwards() {
         }
         act(&logs, 0, &[Act::Tell { to: VALUES, number: 1 }]).await;
         sleep(SECOND).await;
-        assert_eq!(heard(&logs, VALUES).await, [1], "other effects go on");
+        assert_eq!(heard(&logs, VALUES).await, [1], "other effects continue");
         service.state().attempts.clear();
         sleep(10 * SECOND).await;
         assert!(service.numbers().len() <= 2 * 8 * 10, "{} attempts", service.numbers().len());

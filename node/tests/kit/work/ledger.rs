@@ -70,7 +70,7 @@ impl Ledger {
         Self { sim: sim.clone(), overlap, state: Arc::default() }
     }
 
-    /// An application whose tasks go on for `stop_time` after they are asked to stop.
+    /// An application whose tasks continue for `stop_time` after they are asked to stop.
     pub(super) fn app(
         &self,
         shards: Shards,

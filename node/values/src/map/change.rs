@@ -297,7 +297,7 @@ impl<'a> Change<'a> {
         let Some(function) = self.functions.updates.get(name) else { return Ok(only(&Reply::UnknownFunction)) };
         let output = self.run(function, argument, encoding)?;
         let options = self.operation.options(self.now);
-        // Each update sets the expiry anew.
+        // Each update sets the expiry again.
         if self.only_reads(&output) && options == self.same_options() {
             return Ok(only(&Reply::Updated(Slice(&output.answer))));
         }

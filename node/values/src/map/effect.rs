@@ -137,7 +137,7 @@ impl<V> Attempt<V> {
         }
     }
 
-    /// Fails for good, because further attempts would not help.
+    /// Fails permanently, because further attempts would not help.
     pub fn give_up(&self, reason: impl Display) -> EffectResult {
         Err(EffectError { is_final: true, ..reason.into() })
     }
@@ -185,7 +185,7 @@ pub(super) fn shortened(mut reason: String) -> String {
     reason
 }
 
-/// The argument of the method that is called [if an effect or a message fails for good](super::Queued::on_failure).
+/// The argument of the method that is called [if an effect or a message fails permanently](super::Queued::on_failure).
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Failed<A> {

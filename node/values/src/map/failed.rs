@@ -1,4 +1,4 @@
-//! Lists the effects that have failed for good, through all owners, and retries or discards them.
+//! Lists the effects that have failed permanently, through all owners, and retries or discards them.
 
 use futures_util::future::try_join_all;
 use serde::{Deserialize, Serialize};
@@ -25,7 +25,7 @@ pub(crate) const SERVICE: &str = "swimring.effects";
 /// Most effects that one owner lists.
 pub const LISTED_MAX: usize = 500;
 
-/// An effect or a message that has failed for good, and stays with its value.
+/// An effect or a message that has failed permanently, and stays with its value.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct FailedEffect {

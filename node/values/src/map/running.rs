@@ -169,7 +169,7 @@ impl Runner {
         result.map_err(|error| EffectError { is_final: error.is_final || is_old, ..error })
     }
 
-    /// Only the receiver can make a message fail for good, because only it knows that the message has had no effect.
+    /// Only the receiver can make a message fail permanently, because only it knows that the message has had no effect.
     async fn deliver(
         &self,
         sender: Target<'_>,
@@ -235,7 +235,7 @@ impl Runner {
                 effect = effect.name,
                 map,
                 id,
-                "an effect has failed for good"
+                "an effect has failed permanently"
             );
             self.store.note_failed_effect(effect.name);
         }

@@ -109,7 +109,7 @@ impl<V> Turn<V> {
     }
 
     /// Runs a method on another value after this turn's change has its copies. It takes effect once, and after the earlier messages from
-    /// this value to that one. Its answer is dropped, but the message fails for good if the method finds no value, panics, or is one
+    /// this value to that one. Its answer is dropped, but the message fails permanently if the method finds no value, panics, or is one
     /// whose `Err` changes nothing and returns that.
     pub fn send<K: Key + ?Sized, W, A: Serialize, R>(
         &mut self,
@@ -174,7 +174,7 @@ pub struct Queued<'a, V, A> {
 }
 
 impl<V, A> Queued<'_, V, A> {
-    /// Runs a method on this value if the effect or the message fails for good, which ends it. Default: it stays with the value until
+    /// Runs a method on this value if the effect or the message fails permanently, which ends it. Default: it stays with the value until
     /// an operator retries or discards it.
     pub fn on_failure<R>(self, method: Method<V, Failed<A>, R>) {
         self.effect.on_failure = Some(method.name());

@@ -157,7 +157,7 @@ impl<K: KeyFor<Handle> + ?Sized, V: Serialize + DeserializeOwned, Handle> Map<K,
     /// Runs a method now and after changes of the value, until it returns `Some`. The method must only read. Several changes may
     /// lead to one run, so ask for what stays true, such as "lines after number 7".
     ///
-    /// The wait has no deadline, and goes on when the key moves or its owner dies. Drop the future to end it.
+    /// The wait has no deadline, and continues when the key moves or its owner dies. Drop the future to end it.
     ///
     /// # Errors
     /// If the method fails (see [`MapError`]), or this node leaves.
@@ -174,7 +174,7 @@ impl<K: KeyFor<Handle> + ?Sized, V: Serialize + DeserializeOwned, Handle> Map<K,
     }
 
     /// The value now, and after its changes: `None` while there is none. A reader that is behind gets the latest value, and skips those
-    /// in between. The stream goes on when the key moves or its owner dies, and ends after an error.
+    /// in between. The stream continues when the key moves or its owner dies, and ends after an error.
     pub fn watch(&self, key: &K) -> Watch<V>
     where
         V: Send + 'static,

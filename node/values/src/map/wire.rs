@@ -108,7 +108,7 @@ pub(crate) enum Action<'a> {
     GetUnless(u64),
     /// Runs the first timer that is due.
     RunTimer,
-    /// Sets the expiry anew.
+    /// Sets the expiry again.
     Touch,
     /// Deletes the value, and returns it.
     Remove,
@@ -141,7 +141,7 @@ pub(crate) enum EffectStep<'a> {
     Inquire(EffectNumber),
     /// Closes the receipts of messages that their senders have dropped.
     NoteInquiries(#[serde(borrow)] Vec<Inquiry<'a>>),
-    /// What an operator does with an effect that has failed for good.
+    /// What an operator does with an effect that has failed permanently.
     Retry(EffectNumber),
     Discard(EffectNumber),
 }
@@ -154,7 +154,7 @@ pub(crate) enum Outcome<'a> {
     Then(&'a str, #[serde(borrow)] Slice<'a>),
     /// It has to be tried again, for this reason.
     Error(&'a str),
-    /// It has failed for good.
+    /// It has failed permanently.
     Failure(&'a str),
     /// The handler has succeeded, but the argument for its method cannot be stored.
     Unstored,

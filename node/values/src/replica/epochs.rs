@@ -206,7 +206,7 @@ impl<W> Epochs<W> {
         self.claims = Claims::default();
     }
 
-    /// Ends for good, so that the files can be complete.
+    /// Ends permanently, so that the files can be complete.
     pub(super) fn close(&mut self, stored: &mut Stored<W>) {
         self.end_epoch(stored);
         self.doubt_all(stored);

@@ -1,4 +1,4 @@
-//! How entries are copied, and follow their keys from one owner to the next, while each side of a partition goes on.
+//! How entries are copied, and follow their keys from one owner to the next, while each side of a partition continues.
 //!
 //! The node that the ring names *claims* its arcs before it serves them: it asks the other processes what they have. A process
 //! that served an arc until then gives it up, and no other has to be asked. If that process is gone, the claimant asks the next
@@ -77,7 +77,7 @@ const NAMED_ENTRIES: usize = 512;
 /// The shortest limit for messages with which stores can talk to each other: offers of many entries take up to half of it.
 pub const MESSAGE_BYTES_MAX_MIN: usize = 1 << 20;
 
-/// One turn checks at least so many groups, and goes on until it has seen so many entries. What it finds leaves in one message for each peer.
+/// One turn checks at least so many groups, and continues until it has seen so many entries. What it finds leaves in one message for each peer.
 const GROUPS_OF_TURN: usize = 16;
 const ENTRIES_OF_TURN: usize = 1_024;
 

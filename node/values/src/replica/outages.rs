@@ -37,7 +37,7 @@ pub(super) struct Outages {
     gaps: Gaps,
     missing: Missing,
     recent_losses: RecentLosses,
-    /// Rises whenever the files have to be told anew who is lost.
+    /// Rises whenever the files have to be told again who is lost.
     revision: u64,
 }
 
@@ -167,7 +167,7 @@ impl Outages {
         }
     }
 
-    /// Files that go on long after their process was lost show that it was cut off before it ended.
+    /// Files that continue long after their process was lost show that it was cut off before it ended.
     pub(super) fn note_files(&mut self, process: Instance, coverage: Coverage) {
         let losses = self.gaps.lost().filter(|(node, _)| **node == process.node);
         let Some(heard_at) = losses.map(|(_, lost)| lost.heard_at).max().filter(|time| *time > 0) else { return };

@@ -170,7 +170,7 @@ impl Saving {
         let members = self.members.values().map(Name::to_string).collect();
         let mut checkpoint = Checkpoint { hash_sample, at, complete_until, history, copies, members };
         if !stored.owns_keys() && stored.view.as_ref().is_some_and(|view| !view.ring.members().is_empty()) {
-            // Other nodes go on without this one. Their checkpoints count, and fewer nodes than usual may have saved their values.
+            // Other nodes continue without this one. Their checkpoints count, and fewer nodes than usual may have saved their values.
             checkpoint.at = complete_until;
             checkpoint.copies = 0;
         }

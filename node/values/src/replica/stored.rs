@@ -128,7 +128,7 @@ pub(crate) struct Stored<W> {
     /// What transfers have sent, received or found to be there.
     pub(super) moved_bytes: u64,
 
-    // Callers that wait, and those that can go on.
+    // Callers that wait, and those that can continue.
     reservations: Reservations<W>,
     wakeups: Wakeups<W>,
     agenda: Agenda<W>,

@@ -452,7 +452,7 @@ impl Cluster {
 
     fn resume(&mut self, index: usize, asked: usize) {
         self.nodes[index].is_paused = false;
-        self.log.push(format!("n{index} goes on, and asks n{asked} first"));
+        self.log.push(format!("n{index} continues, and asks n{asked} first"));
         self.meet(asked, index);
         self.observe(index, true);
     }

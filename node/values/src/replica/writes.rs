@@ -24,7 +24,7 @@ const TOMBSTONE_BYTES: usize = 130;
 pub(crate) enum Reserve {
     /// By half, if nothing can be evicted. For deliveries, which free their senders.
     Half,
-    /// By as much again. For the steps of effects, which have to go on after deliveries have used their part.
+    /// By as much again. For the steps of effects, which have to continue after deliveries have used their part.
     Whole,
 }
 

@@ -29,7 +29,7 @@ use crate::replica::{Outgoing, Receipt, RequestOutcome, is_segment};
 pub(crate) const SERVICE: &str = "swimring.store";
 /// How long a request to another store may take. A process that is gone is noticed earlier.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a receipt waits for the disk. The owner then asks again, and its other messages go on.
+/// How long a receipt waits for the disk. The owner then asks again, and its other messages continue.
 const DISK_AWAITED_FOR: Duration = Duration::from_millis(200);
 
 /// So many changes leave without waiting for more.

@@ -222,7 +222,7 @@ impl Files {
             && last.name.number > self.rewritten_until
             && last.kept_as.is_none()
         {
-            tracing::warn!(file = %last.name, "the node's own files fill the disk; it removes the latest one to write all values anew");
+            tracing::warn!(file = %last.name, "the node's own files fill the disk; it removes the latest one to write all values again");
             self.retire(self.files.len() - 1)?;
         }
         Ok(())

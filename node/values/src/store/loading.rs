@@ -95,7 +95,7 @@ impl Store {
         self.0.awaits_nodes.load(Relaxed) || self.0.awaits_files.load(Relaxed)
     }
 
-    /// Lets a cluster that waits for nodes with saved values go on without them. Values that only they have are
+    /// Lets a cluster that waits for nodes with saved values continue without them. Values that only they have are
     /// [missing](Self::gap_members) until they start with their files. Under the majority rule, they are given up, and their files are set aside.
     /// Returns false if this node does not wait.
     pub fn resume(&self) -> bool {
@@ -258,7 +258,7 @@ impl Store {
                 Err(Awaited::Answers) if clock.now() >= warn_at => {
                     warn_at = clock.now() + WARN_EVERY;
                     tracing::warn!(
-                        "this node serves no values yet, because members do not answer or see other members than it does; `swimring data resume` goes on without them"
+                        "this node serves no values yet, because members do not answer or see other members than it does; `swimring data resume` continues without them"
                     );
                 }
                 Err(awaited) => self.note_awaited(saving, awaited),
@@ -279,7 +279,7 @@ impl Store {
             let awaited = if nodes.is_empty() { format!("{members} more") } else { nodes.join(",") };
             tracing::info!(
                 awaited,
-                "this node waits for others before it serves values; `swimring data resume` goes on without them"
+                "this node waits for others before it serves values; `swimring data resume` continues without them"
             );
             report.awaited = nodes;
             report.awaited_members = members;
@@ -291,7 +291,7 @@ impl Store {
         let scheme = self.with(Replica::scheme).flatten();
         if !resumption.lacking.is_empty() && scheme.is_none() {
             let lacking = resumption.lacking.values().cloned().collect::<Vec<_>>().join(",");
-            tracing::warn!(lacking, "the cluster goes on without complete and current files of some nodes");
+            tracing::warn!(lacking, "the cluster continues without complete and current files of some nodes");
         }
         self.change(|replica| replica.continue_history(clock.now(), resumption));
         let mut lineages = BTreeMap::new();

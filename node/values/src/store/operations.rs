@@ -92,7 +92,7 @@ impl Copied {
     /// Waits until the copies exist.
     ///
     /// # Errors
-    /// If another owner may go on without the change, so it must not be acknowledged.
+    /// If another owner may continue without the change, so it must not be acknowledged.
     pub async fn wait(self) -> Result<(), HandlerError> {
         if let Some(doubt) = self.copied
             && doubt.await.is_ok()

@@ -1,4 +1,4 @@
-//! Writes the log of a store to its files, behind the answers, and goes on when the disk fails.
+//! Writes the log of a store to its files, behind the answers, and continues when the disk fails.
 
 use std::io;
 use std::path::PathBuf;
@@ -59,7 +59,7 @@ pub(super) struct State {
     pub(super) report: SavingReport,
     /// The files that the store has not taken yet.
     pub(super) saved: Vec<Saved>,
-    /// Whether an operator has said to go on without the nodes that are missing.
+    /// Whether an operator has said to continue without the nodes that are missing.
     pub(super) is_forced: bool,
     /// Whether a node has started the task that loads and writes.
     pub(super) has_task: bool,
@@ -286,7 +286,7 @@ impl Writer {
             Ok(removed) if removed.is_empty() => {}
             Ok(removed) => {
                 let files = removed.join(",");
-                log_event!(self.store.log(), WARN, %directory, files, "files with saved values were removed; the node writes all values anew");
+                log_event!(self.store.log(), WARN, %directory, files, "files with saved values were removed; the node writes all values again");
                 self.store.change(|replica| replica.saving.abandon_log(&mut replica.stored));
             }
             // The next write reports a broken disk.

@@ -235,7 +235,7 @@ impl<'a> Circumstances<'a> {
         all
     }
 
-    /// After a stop of all nodes, the cluster's clock goes on from the median of theirs.
+    /// After a stop of all nodes, the cluster's clock continues from the median of theirs.
     pub(super) fn has_restarted_with_wrong_clocks(&self, period: &Period) -> bool {
         let episodes = self.with_episodes(period);
         // Without a duration, a step is over at once, and its clocks stay wrong.

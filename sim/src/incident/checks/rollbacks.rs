@@ -1,4 +1,4 @@
-//! When a cluster may go on without writes that an intact disk has, and whether nodes set files aside only then.
+//! When a cluster may continue without writes that an intact disk has, and whether nodes set files aside only then.
 
 use std::time::Duration;
 

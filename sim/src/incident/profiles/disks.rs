@@ -6,7 +6,7 @@ use super::{Draft, who};
 const UNTIL_NOTICED: &str = "then 45s settle";
 /// By then, the stores have dropped their tombstones unless a member is missing.
 const UNTIL_TOMBSTONES_ARE_DROPPED: &str = "then 150s settle";
-/// An operator lets a cluster wait for 15 s. It goes on by itself after 10 s if nothing is missing.
+/// An operator lets a cluster wait for 15 s. It continues by itself after 10 s if nothing is missing.
 const UNTIL_SERVED: &str = "then 15s run data resume at all ; then settle ; then 2s settle";
 const FAULTS: [&str; 9] =
     ["empty", "empty", "old", "old", "copied-twice", "damaged", "damaged", "file-removed", "full"];
@@ -84,7 +84,7 @@ impl Generator<'_> {
         } else if may_have_gaps {
             self.draft.add(UNTIL_NOTICED);
         }
-        // A node that has restarted writes its files anew.
+        // A node that has restarted writes its files again.
         for node in copied_twice {
             self.draft.add(format!("then deploy n{node} ; then settle ; then 5s settle"));
         }

@@ -41,7 +41,7 @@ impl World {
     pub(crate) fn quiet(&mut self) {
         let hosts = (0..self.hosts.len()).filter(|host| self.hosts[*host].life > 0 && self.is_of_world(*host));
         let has_seed = hosts.clone().any(|host| host < self.plan.world.seeds);
-        // A seed whose name was taken over by another machine is gone for good. If no seed is left, a node that knows no other
+        // A seed whose name was taken over by another machine is gone permanently. If no seed is left, a node that knows no other
         // address cannot join again.
         let (mut hosts, mut lost): (Vec<usize>, Vec<usize>) =
             hosts.partition(|host| has_seed || self.hosts[*host].can_rejoin());
@@ -99,7 +99,7 @@ impl World {
         let until = self.now + self.plan.expect.converged + SERVED;
         self.note(|| Event::Fault {
             kind: "rest".into(),
-            text: format!("outside the core, for good: {how}"),
+            text: format!("outside the core, permanently: {how}"),
             until_ms: until.as_millis(),
             nodes: stay.clone(),
         });

@@ -40,7 +40,7 @@ pub enum Action {
     Crash(Select, Option<(Duration, Memory)>),
     /// Processes are paused.
     Pause(Select),
-    /// Processes neither send nor receive, while their timers go on.
+    /// Processes neither send nor receive, while their timers continue.
     Block(Select),
     /// Processes take this many times longer for everything.
     Slow(Select, u32),

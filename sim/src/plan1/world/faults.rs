@@ -383,7 +383,7 @@ impl World {
             host.inbox.push_back(Input::Wake);
         }
         if host.blocked {
-            // Network I/O is still blocked, so only timers go on.
+            // Network I/O is still blocked, so only timers continue.
             let timers: VecDeque<Input>;
             (timers, host.inbox) = std::mem::take(&mut host.inbox).into_iter().partition(Input::is_internal);
             for timer in timers {

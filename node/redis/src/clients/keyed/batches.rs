@@ -108,7 +108,7 @@ impl<'a> OwnerBatch<'a> {
         }
         let batch = batch_of(database, watched, self.parts.iter().map(|part| part.command));
         let replies = Box::pin(self.send_alone(redis, batch)).await?;
-        // Without the first answer, asking again could go on forever.
+        // Without the first answer, asking again could continue forever.
         let is_valid = replies.as_ref().is_none_or(|replies| replies.first().is_some_and(Option::is_some));
         if is_valid { Ok(replies) } else { Err(Failure::other_release()) }
     }

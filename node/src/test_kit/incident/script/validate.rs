@@ -12,7 +12,7 @@ const LENGTH_MAX: Duration = Duration::from_secs(12 * 3_600);
 /// The history is in memory. A value lists its writes, so a key takes the square of its operations.
 const OPERATIONS_MAX: u64 = 1_000_000;
 const OPERATIONS_PER_KEY_MAX: u64 = 1_000;
-/// About how long the load goes on after the last step.
+/// About how long the load continues after the last step.
 const TAIL: Duration = Duration::from_secs(10);
 const WORK_MAX: usize = 32;
 

@@ -311,7 +311,7 @@ impl<W> Epochs<W> {
         }
     }
 
-    /// Makes all owners go on without the holders that are absent now.
+    /// Makes all owners continue without the holders that are absent now.
     pub(crate) fn give_up(&mut self, now: Instant, stored: &mut Stored<W>) {
         if self.is_active {
             self.tell_all(&Message::GiveUp);

@@ -65,7 +65,7 @@ pub(super) struct Inquiry<'a> {
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Verdict {
     Proven,
-    /// No holder has all that it has confirmed. The arc goes on from the best that is left.
+    /// No holder has all that it has confirmed. The arc continues from the best that is left.
     MayHaveLost,
     /// A report or the end of a lease will decide.
     Pending,

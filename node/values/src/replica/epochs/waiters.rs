@@ -1,6 +1,6 @@
 //! The callers that wait: until an arc is served, or until its holders have confirmed what an operation has seen.
 //!
-//! When the epoch ends first, such a caller becomes an *orphan*. It gets its answer if the next owner goes on from this
+//! When the epoch ends first, such a caller becomes an *orphan*. It gets its answer if the next owner continues from this
 //! store's position, and otherwise hears that its operation may have run.
 
 use std::collections::BTreeMap;
@@ -271,7 +271,7 @@ impl<W> Epochs<W> {
         self.waiters.orphans.entry((orphan.arc, self.positions.of(orphan.arc))).or_default().push(orphan);
     }
 
-    /// The witnesses, this store included, whose callers wait at the very positions from which it is about to go on.
+    /// The witnesses, this store included, whose callers wait at the very positions from which it is about to continue.
     pub(super) fn orphans_in(&self, group: u16, arcs: &Arcs) -> Vec<Orphan<W>> {
         let reported = self.claims.orphans.get(&group).into_iter().flatten();
         let continued = reported.filter(|(from, arc, position)| {
@@ -286,7 +286,7 @@ impl<W> Epochs<W> {
             .collect()
     }
 
-    /// They are told once all holders have the stamp, because no later owner can then go on from elsewhere.
+    /// They are told once all holders have the stamp, because no later owner can then continue from elsewhere.
     pub(super) fn adopt_orphans(&mut self, now: Instant, stored: &mut Stored<W>, orphans: Vec<Orphan<W>>) {
         for Orphan { arc, party, arrived } in orphans {
             self.wait_or_answer(now, stored, self.need_of(arc, arrived), party);

@@ -82,7 +82,7 @@ pub(super) struct Barrier {
     since: u64,
     /// Once the barrier is passed: when the earliest store said that it had finished.
     finished_at: u64,
-    /// Rises each time the barrier begins anew. An answer counts only in the round of its question.
+    /// Rises each time the barrier begins again. An answer counts only in the round of its question.
     round: u64,
     /// Whether a later barrier may close a gap although nothing has changed.
     pub(super) awaits_last_writes: bool,
@@ -124,7 +124,7 @@ fn return_of_successor(coverage: Option<Coverage>, lost: &Lost, recently: u64) -
 }
 
 impl<W> Moving<W> {
-    /// Begins anew if the ring or a process has changed, or if other nodes have owned this node's keys for a time.
+    /// Begins again if the ring or a process has changed, or if other nodes have owned this node's keys for a time.
     pub(super) fn follow_members(&mut self, now: Instant, stored: &Stored<W>) {
         let Some(view) = &self.view else { return };
         let processes = self.peers.values().map(|peer| peer.process.life).chain([self.config.process_id]);
@@ -337,7 +337,7 @@ impl<W> Moving<W> {
     }
 
     pub(super) fn hear_outages(&mut self, now: Instant, outages: Vec<OutageReport>) {
-        // Only passing the barrier removes returned members from an outage, so a report that arrives later would stay for good.
+        // Only passing the barrier removes returned members from an outage, so a report that arrives later would stay permanently.
         if !self.barrier.is_passed()
             && let Some(view) = &self.view
         {

@@ -80,7 +80,7 @@ pub(super) struct AskedGroup {
 struct Claim<W> {
     /// Answers count only for the claim that they were asked for.
     number: u64,
-    /// The cells, as words. Empty: they have to be claimed anew.
+    /// The cells, as words. Empty: they have to be claimed again.
     cells: Vec<u64>,
     /// Who owned the cells before, and is asked first. `None`: it is not known.
     last: Option<BTreeSet<NodeId>>,
@@ -129,7 +129,7 @@ impl<W> Claims<W> {
         self.open.get(group).is_some_and(|claim| !claim.waiting.is_empty())
     }
 
-    /// Lets a peer be asked for a group again, unless its claim has ended or begun anew.
+    /// Lets a peer be asked for a group again, unless its claim has ended or begun again.
     pub(super) fn queue_again(&self, asked: AskedGroup, peer: &mut Peer) {
         if let Some(claim) = self.open.get(asked.group).filter(|claim| claim.number == asked.number) {
             peer.claims.queue(asked.group, asked.cursor, !claim.waiting.is_empty());
@@ -502,7 +502,7 @@ fn position(entry: &Entry) -> Cursor {
 
 /// Stops serving the cells of a group that this node no longer owns and for which `is_theirs` holds. Returns their numbers.
 ///
-/// That is for good: if a later ring gives them back, the node has to claim them.
+/// That is permanent: if a later ring gives them back, the node has to claim them.
 fn give_up(serving: &mut Cells, group: usize, owned: &Cells, is_theirs: impl Fn(u16) -> bool) -> Vec<u16> {
     let serving = serving.group_mut(group);
     let lost = owned.group(group).iter().zip(&*serving).map(|(owned, held)| held & !owned);

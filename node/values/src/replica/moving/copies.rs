@@ -241,10 +241,10 @@ impl<W> Moving<W> {
         }
     }
 
-    /// Lets those callers go on whose copies exist.
+    /// Lets those callers continue whose copies exist.
     fn release_copied(&mut self, now: Instant, stored: &mut Stored<W>, key: u64) {
         let Some(pending) = self.awaited.pending.get(&key) else { return };
-        // Callers that wait for a version up to this one go on.
+        // Callers that wait for a version up to this one continue.
         let mut safe = pending.copied_until(|_| true);
         let is_in_doubt = pending.spread > 0 || self.majority.is_ring_unconfirmed();
         if is_in_doubt

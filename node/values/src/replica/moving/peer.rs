@@ -65,7 +65,7 @@ pub(super) struct PeerClaims {
     /// The groups for which a request has to be sent, and those of them for which calls wait.
     unsent: GroupSet,
     urgent: GroupSet,
-    /// Where to go on in groups that did not fit into one answer.
+    /// Where to continue in groups that did not fit into one answer.
     cursors: BTreeMap<u16, Cursor>,
 }
 

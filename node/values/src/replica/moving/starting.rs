@@ -30,7 +30,7 @@ impl<W> Moving<W> {
         }
         stored.versions.unsettle_after(checkpoint.complete_until);
         let owners = self.view.as_ref().map_or(0, |view| view.ring.members().len());
-        // This node has lost its files, and has started before the others. A cluster that serves values of its own goes on.
+        // This node has lost its files, and has started before the others. A cluster that serves values of its own continues.
         let began_without = !stored.past.history.covers(checkpoint) && (owners == 1 || stored.entries.is_empty());
         if !began_without {
             return;

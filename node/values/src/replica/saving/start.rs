@@ -131,7 +131,7 @@ pub(crate) enum Awaited {
     Members(usize),
 }
 
-/// How a node goes on.
+/// How a node continues.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Resumption {
     pub(crate) history: History,
@@ -189,7 +189,7 @@ impl Resumption {
         self.losses.outages.iter().any(|outage| outage.involves(node))
     }
 
-    /// What the node's directory has when it goes on at this HLC time.
+    /// What the node's directory has when it continues at this HLC time.
     pub(super) fn coverage_at(&self, time: u64) -> Coverage {
         // If the machines' clocks are behind, no time has passed since the cluster served. An empty directory still lacks its values.
         let begins = if self.lacking.is_empty() { time } else { time.max(self.served_until + 1) };
@@ -272,7 +272,7 @@ impl<'a> Round<'a> {
     }
 
     /// Whether the node joins a running cluster. One node that serves other values than the saved ones has probably lost its disk.
-    /// Several are a cluster that has begun anew.
+    /// Several are a cluster that has begun again.
     fn is_running(&self) -> bool {
         self.is_continued() || self.others().filter(|status| status.serves()).count() > 1
     }
@@ -310,7 +310,7 @@ impl Start {
         Self { cluster, name, expected, copies, nearly_whole_since: None }
     }
 
-    /// Decides by the answers of all other members, `None` where there was none. `is_forced`: an operator has said to go on.
+    /// Decides by the answers of all other members, `None` where there was none. `is_forced`: an operator has said to continue.
     pub(crate) fn decide(
         &mut self,
         now: Instant,

@@ -68,7 +68,7 @@ impl Saving {
         self.is_exact = stored.entries.is_empty() && stored.entries.deleted() == 0;
     }
 
-    /// Decides how to take the entries of one node's files. `is_own`: the node goes on with them.
+    /// Decides how to take the entries of one node's files. `is_own`: the node continues with them.
     pub(crate) fn begin_taking<W>(
         &mut self,
         now: Instant,

@@ -93,7 +93,7 @@ impl Job {
 /// The effects with one name at one node.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct EffectCounts {
-    /// All that have not ended or failed for good.
+    /// All that have not ended or failed permanently.
     pub(crate) waiting: usize,
     pub(crate) failing: usize,
     pub(crate) failed: usize,
@@ -338,7 +338,7 @@ impl<W> Stored<W> {
         all
     }
 
-    /// The effects that have failed for good, with their entries. `None`: those of any name.
+    /// The effects that have failed permanently, with their entries. `None`: those of any name.
     pub(crate) fn failed_effects(
         &self,
         now: Instant,

@@ -94,7 +94,7 @@ pub fn count_elements(value: &[u8]) -> usize {
 
 #[derive(Clone, Debug)]
 pub struct Element {
-    /// A hash of the name, the same at all nodes. Unlike a position, it can be the cursor of a scan.
+    /// A hash of the name, the same on all nodes. Unlike a position, it can be the cursor of a scan.
     cursor: u64,
     /// Sorts the elements, together with their names.
     order: u64,

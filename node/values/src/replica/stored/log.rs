@@ -87,7 +87,7 @@ pub(crate) struct Log {
     /// The clock of the files minus the node's clock, in milliseconds. `None`: nothing is logged.
     clock_offset_ms: Option<u64>,
     bytes: Vec<u8>,
-    /// If more changes wait for the disk, the log is dropped, and all entries are written anew later.
+    /// If more changes wait for the disk, the log is dropped, and all entries are written again later.
     pub(crate) changes_max: usize,
     /// Whether a rewrite is adding records, and how many bytes it has added. These do not count as changes, so a group of any size fits.
     pub(crate) is_rewriting: bool,

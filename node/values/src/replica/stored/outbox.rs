@@ -88,7 +88,7 @@ pub(crate) struct StoredEffect<'a> {
     pub(crate) task: Task<'a>,
     #[serde(borrow)]
     pub(crate) argument: Slice<'a>,
-    /// The method that is called on its own entity if it fails for good.
+    /// The method that is called on its own entity if it fails permanently.
     pub(crate) on_failure: Option<&'a str>,
     pub(crate) stage: Stage,
     /// When it was added, or last retried by an operator.

@@ -1,7 +1,7 @@
 //! A sequence with access by position and by search, whose clones share their memory.
 //!
 //! It is a B-tree that counts its elements. A clone takes no time, and a change copies only the shared nodes on its path. So a script can
-//! work on a collection while other commands go on. The libraries with shared trees have no ranks.
+//! work on a collection while other commands continue. The libraries with shared trees have no ranks.
 
 use std::sync::Arc;
 

@@ -70,7 +70,7 @@ pub(super) fn plan(seed: u64) -> Plan {
     let data = DataLoad { rate, keys: log_uniform(&mut rng, 4, size.keys_max), copies };
     let mut steps = draw_steps(&mut rng, &size, nodes, fails);
     if has_silence {
-        // The others are restarted and go on meanwhile, so they have to remember what this node missed.
+        // The others are restarted and continue meanwhile, so they have to remember what this node missed.
         let at = Duration::from_secs(15 + rng.below(30));
         let silent = Action::Cut(Cut::Isolate(Select::Random(1)));
         steps.push(Step { at, action: silent, lasts: Duration::from_secs(125 + rng.below(60)) });
