@@ -1,18 +1,19 @@
 //! Serves an axum application beside its node, and shuts both down in the order that fails no request.
 
+use std::convert::Infallible;
 use std::fmt::{self, Debug, Display, Formatter};
 use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
-use axum::Router;
 use axum::body::Body;
-use axum::extract::State;
-use axum::middleware::map_response_with_state;
+use axum::extract::Request;
 use axum::response::Response;
+use axum::{Router, ServiceExt};
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream};
-use futures_util::{FutureExt, StreamExt};
+use futures_util::{FutureExt, StreamExt, TryFutureExt};
 use hyper::Method;
 use swimring_proto::lingering::Others;
 use swimring_runtime::log_event;
@@ -20,6 +21,7 @@ use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
+use tower::{Service, service_fn};
 
 use crate::proxying::bodies::Download;
 use crate::proxying::endings::{Content, Ending};
@@ -133,7 +135,7 @@ impl Serve {
         };
         let closing = node.host.calls().long_streams.server_closing.clone();
         let _closes_in_any_case = closing.clone().drop_guard();
-        let app = app.layer(map_response_with_state(closing.clone(), end_event_stream));
+        let app = ending_event_streams(app, closing.clone());
         let server = axum::serve(listener, app.into_make_service_with_connect_info::<SocketAddr>());
         let server = tokio::spawn(server.with_graceful_shutdown(closing.cancelled_owned()).into_future());
         tokio::select! {
@@ -176,10 +178,28 @@ fn signals() -> io::Result<BoxStream<'static, ()>> {
 }
 
 /// axum would wait forever for an event stream. Its client connects again, to another instance.
-async fn end_event_stream(State(closing): State<CancellationToken>, method: Method, response: Response) -> Response {
+///
+/// This wraps the whole router, because a layer on its routes would allocate several times for each request.
+fn ending_event_streams(
+    app: Router,
+    closing: CancellationToken,
+) -> impl Service<Request, Response = Response, Error = Infallible, Future: Send> + Clone {
+    // Builds the handlers once, and not for each request.
+    let mut app: Router = app.with_state(());
+    // Cloning the token itself would take a lock that all connections share.
+    let closing = Arc::new(closing);
+    service_fn(move |request: Request| {
+        let is_get = request.method() == Method::GET;
+        let closing = Arc::clone(&closing);
+        app.call(request).map_ok(move |response| end_event_stream(response, is_get, &closing))
+    })
+}
+
+fn end_event_stream(response: Response, is_get: bool, closing: &CancellationToken) -> Response {
     let (head, mut body) = response.into_parts();
-    if let events @ Content::Events(_) = Content::of(&head, method == Method::GET) {
-        body = Body::new(Download::new(body, (), Some(Ending::new(closing.cancelled_owned(), EVENT_WITHIN, events))));
+    if let events @ Content::Events(_) = Content::of(&head, is_get) {
+        let ending = Ending::new(closing.clone().cancelled_owned(), EVENT_WITHIN, events);
+        body = Body::new(Download::new(body, (), Some(ending)));
     }
     Response::from_parts(head, body)
 }
