@@ -75,13 +75,16 @@ fn cost_of_reset(status: &Status) -> String {
     let mut absent = names_of(status, |member| !member.answered);
     absent.extend(status.lost.iter().filter(|lost| !lost.is_back).map(|lost| &lost.name));
     absent.extend(awaited(status));
-    let absent = listed(&(&absent - &reached)).unwrap_or("the other members".into());
+    let absent = listed(&(&absent - &reached));
     if majority.voters == 0 {
+        let absent = absent.unwrap_or("the other members".into());
         return format!(
             "{node} knows no cluster yet, and a reset begins a new one without {absent}. If these have a cluster, the \
              writes of one of the two are discarded when they meet.\n{FILES_ARE_KEPT}"
         );
     }
+    // A node that is back on an empty disk answers, but is not the voter that it was.
+    let absent = absent.unwrap_or("the missing voters or their lost disks".into());
     format!(
         "The cluster has {} voters. A reset continues with only {}, and discards the writes that only {absent} had.\n\
          {FILES_ARE_KEPT}\n\

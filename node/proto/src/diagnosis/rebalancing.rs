@@ -42,7 +42,8 @@ impl Survey {
     pub(super) fn moving_values(&self) -> Option<Problem> {
         let moving = self.basics().filter(|(_, report)| report.data.as_ref().is_some_and(|data| data.pending() > 0));
         let moving: Vec<&str> = moving.map(|(name, _)| name).collect();
-        if moving.is_empty() {
+        // Without a majority, nothing moves, and the advice to wait would mislead.
+        if moving.is_empty() || self.has_lost_majority() {
             return None;
         }
         let progress = self.rebalancing().filter(|progress| !progress.prefills);
