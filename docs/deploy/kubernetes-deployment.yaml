@@ -19,7 +19,8 @@ spec:
         # Without this, the cluster autoscaler never removes the machine of a pod with an emptyDir.
         cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes: state
     spec:
-      # SWIMRING_LINGER, time to hand over the values at 20 MiB per second or more, and a margin. A node ends as soon as it is done.
+      # SWIMRING_LINGER, time to hand over the values at a planning rate of 20 MiB per second, and a margin. A node
+      # ends as soon as it is done.
       terminationGracePeriodSeconds: 300
       automountServiceAccountToken: false
       enableServiceLinks: false

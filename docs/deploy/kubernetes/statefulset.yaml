@@ -16,8 +16,8 @@ spec:
     metadata:
       labels: { app: swimring }
     spec:
-      # SWIMRING_LINGER, time to hand over the values at 20 MiB per second or more, and a margin. A node ends as soon as
-      # it is done.
+      # SWIMRING_LINGER, time to hand over the values at a planning rate of 20 MiB per second, and a margin. A node
+      # ends as soon as it is done.
       terminationGracePeriodSeconds: 300
       automountServiceAccountToken: false
       enableServiceLinks: false
