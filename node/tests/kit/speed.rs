@@ -1,4 +1,4 @@
-//! How fast virtual time passes. Run by hand, with the command in docs/figures.md.
+//! How fast virtual time passes. Run by hand, with the command in CONTRIBUTING.md.
 
 use std::time::{Duration, Instant};
 
