@@ -177,7 +177,9 @@ fn no_member_may_be_restarted_until_a_replacement_has_taken_the_vote_of_a_crashe
 #[test]
 fn a_cluster_without_a_majority_is_not_said_to_move_values() {
     let mut stopped = healthy();
-    stopped.members[0].report.majority = Some(MajorityReport { voters: 3, ..MajorityReport::default() });
+    for member in &mut stopped.members {
+        member.report.majority = Some(MajorityReport { voters: 7, ..MajorityReport::default() });
+    }
     report(&mut stopped, 0).data.as_mut().unwrap().claiming = 1;
     let kinds = Vec::from_iter(stopped.problems().into_iter().map(|found| found.kind));
     assert_eq!(kinds, ["no_majority"]);
