@@ -114,3 +114,45 @@ fn values_that_change_after_a_joiner_has_prefilled_them_stay_changed() {
         });
     }
 }
+
+/// The part of all traffic during a leave that the leaving node sends.
+async fn share_of_the_leaver(sim: &Sim, leaver: usize) -> f64 {
+    sim.settled().await;
+    // A successor pulls its first megabytes from the leaver in any case.
+    let value = "x".repeat(100_000);
+    let [map, _] = maps(&sim.node(0));
+    for key in 0..800 {
+        map.put(&key.to_string(), &value).await.expect("the call succeeds");
+    }
+    sim.limit_link(leaver, Some(100_000_000));
+    let numbers = sim.numbers();
+    let sent_by_all = || numbers.iter().map(|number| sim.sent_bytes(*number)).sum::<u64>();
+    let by_all_before = sent_by_all();
+    let by_leaver_before = sim.sent_bytes(leaver);
+    sim.leave(leaver).await;
+    sim.settled().await;
+    (sim.sent_bytes(leaver) - by_leaver_before) as f64 / (sent_by_all() - by_all_before) as f64
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_successors_of_a_leaver_also_pull_from_the_owners() {
+    for mode in [default_mode, syncing] {
+        crate::seeds([0]).run(async |sim| {
+            sim.start(4, mode).await;
+            let share = share_of_the_leaver(&sim, 3).await;
+            assert!(share < 0.9, "the leaver has sent {share}");
+        });
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_values_of_a_leaver_stay_in_its_zone() {
+    crate::seeds([0]).run(async |sim| {
+        sim.start(2, |builder| default_mode(builder).zone("east")).await;
+        sim.start(2, |builder| default_mode(builder).zone("west")).await;
+        let share = share_of_the_leaver(&sim, 3).await;
+        assert!(share > 0.9, "it has sent only {share}");
+    });
+}

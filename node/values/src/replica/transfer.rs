@@ -72,7 +72,7 @@ pub(crate) struct Share {
 #[derive(Debug)]
 enum Asked {
     Piece(Pull),
-    List,
+    List { at: Instant },
     Prefill,
 }
 
@@ -165,7 +165,7 @@ impl Transfers {
             return Some((to, Asked::Piece(pull), request));
         }
         if let Some((to, request)) = self.poll_scan(now, stored) {
-            return Some((to, Asked::List, request));
+            return Some((to, Asked::List { at: now }, request));
         }
         let to = self.successors.as_mut()?.poll_question(now)?;
         Some((to, Asked::Prefill, Request::Prefill))
@@ -184,7 +184,13 @@ impl Transfers {
         let body = if let RequestOutcome::Body(body) = answer { body } else { &[] };
         match asked {
             Asked::Piece(pull) => return self.handle_piece(now, stored, from, pull, decode(body).ok()),
-            Asked::List => self.handle_listing(now, stored, from, decode(body).ok()),
+            Asked::List { at } => {
+                let listing = decode(body).ok();
+                if listing.is_some() {
+                    self.pulls.note_listing(from, now.since(at));
+                }
+                self.handle_listing(now, stored, from, listing);
+            }
             Asked::Prefill => {
                 if let Some(successors) = &mut self.successors {
                     successors.handle_answer(now, from, decode(body).ok());

@@ -1,9 +1,10 @@
 //! The bytes of transfers, and the fingerprints of entries. They never change.
 
+use swimring_membership::NodeId;
 use swimring_membership::codec::Slice;
 
 use super::manifest::{Manifest, Scope, Unit};
-use super::message::{Change, Listing, Piece, PieceRequest, PrefillState, Request, Shipped};
+use super::message::{Change, Listed, Listing, Piece, PieceRequest, PrefillState, Request, Shipped};
 use super::tests::Store;
 use crate::golden::assert_golden;
 use crate::replica::stored::arcs::Arcs;
@@ -45,8 +46,9 @@ fn requests_and_answers_keep_their_bytes() {
         [Shipped::Elements(bytes), Shipped::Edits(Base(6, 7), bytes), Shipped::End],
         &[2, 1, 9, 3, 6, 7, 1, 9, 4],
     );
-    let listing = Listing { time: 20, manifests: vec![manifest()], next_group: Some(21) };
-    assert_golden(listing, &[&[20, 1], MANIFEST, &[1, 21]].concat());
+    let listed = Listed { supplier: NodeId::from_u128(22), manifest: manifest() };
+    let listing = Listing { time: 20, manifests: vec![listed], next_group: Some(21) };
+    assert_golden(listing, &[&[20, 1, 22], MANIFEST, &[1, 21]].concat());
     assert_golden([PrefillState::Reached { group: 2 }, PrefillState::Done], &[0, 2, 1]);
 }
 

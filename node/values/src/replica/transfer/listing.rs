@@ -1,13 +1,15 @@
 //! Which entries of a store another one will have to keep after a planned change.
 //!
-//! A joiner gets each entry from its owner. The successors of a leaver get theirs from the leaver, which has them all.
+//! Each owner lists its own entries for a joiner. A leaver lists all that it has. For the entries that it does not own, it
+//! refers its successors to the owner, so that several links share the transfer.
 
 use std::collections::BTreeMap;
 
 use swimring_membership::{Instance, Instant, NodeId};
 use swimring_ring::{Ranking, RingMember};
 
-use super::message::{Change, Listing};
+use super::manifest::ANY_REVISION;
+use super::message::{Change, Listed, Listing};
 use super::{PREFILL_BYTES_MIN, Transfers};
 use crate::replica::stored::Stored;
 use crate::replica::stored::arcs::Arcs;
@@ -26,7 +28,8 @@ pub(crate) enum Replication {
 }
 
 /// The cells of a group that each node gains.
-pub(super) type Receivers = BTreeMap<NodeId, Arcs>;
+pub(super) type Receivers = BTreeMap<NodeId, CellsBySupplier>;
+type CellsBySupplier = BTreeMap<NodeId, Arcs>;
 
 /// The placement before and after a change.
 struct Forecast<'a> {
@@ -66,17 +69,20 @@ impl Transfers {
         {
             let entries = stored.entries.group(group.into());
             looked_at += entries.len();
-            let cells = if change == Change::SourceLeaves {
+            let gained = if change == Change::SourceLeaves {
                 let receivers = self.successors.as_mut()?.receivers.entry(group);
                 receivers.or_insert_with(|| forecast.receivers(stored, entries.iter())).get(&to.node).cloned()
             } else {
                 let owned = entries.iter().filter(|entry| view.owned.has(entry.place()));
                 forecast.receivers(stored, owned).remove(&to.node)
             };
-            if let Some(cells) = cells {
-                let manifest = self.manifest(stored, group, cells);
+            for (supplier, cells) in gained.unwrap_or_default() {
+                let mut manifest = self.manifest(stored, group, cells);
+                if supplier != stored.config.me {
+                    manifest.scope.revision = ANY_REVISION;
+                }
                 bytes += manifest.bytes;
-                manifests.push(manifest);
+                manifests.push(Listed { supplier, manifest });
             }
         }
         Some(Listing { time: stored.time(now), manifests, next_group: groups.next() })
@@ -102,7 +108,10 @@ impl Forecast<'_> {
             let present = self.view.ring.owners(entry.place(), replicas);
             for next in self.next.owners(entry.place(), replicas) {
                 if present.iter().all(|replica| replica.id != next.id) {
-                    receivers.entry(next.id).or_default().insert(cell);
+                    // A successor is usually in the zone of the leaver, and traffic between zones is slower and costs money.
+                    let near_owner = present.first().filter(|owner| owner.zone == next.zone);
+                    let supplier = near_owner.map_or(stored.config.me, |owner| owner.id);
+                    receivers.entry(next.id).or_default().entry(supplier).or_default().insert(cell);
                 }
             }
         }

@@ -19,6 +19,9 @@ const BUCKETS_MAX: usize = 24_576;
 const LARGE_ENTRIES_MAX: usize = 2_048;
 /// Longer values are told apart by their versions alone, unless they are entities.
 const HASHED_BYTES_MAX: usize = 256;
+/// The revision of a manifest that one store has built and another one supplies. That store sends whatever it has, so only
+/// a prefill may use this.
+pub(super) const ANY_REVISION: u64 = u64::MAX;
 
 /// Entries that are compared and pulled together.
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]

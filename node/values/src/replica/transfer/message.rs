@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
+use swimring_membership::NodeId;
 use swimring_membership::codec::Slice;
 
 use super::manifest::{Manifest, Outdated, Scope, Unit};
@@ -74,8 +75,15 @@ pub(super) enum Shipped<'a> {
 pub(super) struct Listing {
     /// The sender's HLC time.
     pub(super) time: u64,
-    pub(super) manifests: Vec<Manifest>,
+    pub(super) manifests: Vec<Listed>,
     pub(super) next_group: Option<u16>,
+}
+
+#[derive(PartialEq, Debug, Serialize, Deserialize)]
+pub(super) struct Listed {
+    /// The node to pull these entries from.
+    pub(super) supplier: NodeId,
+    pub(super) manifest: Manifest,
 }
 
 #[derive(Copy, Clone, PartialEq, Debug, Serialize, Deserialize)]

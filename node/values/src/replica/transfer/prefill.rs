@@ -2,13 +2,13 @@
 //!
 //! Clients keep writing meanwhile. So a long pass is followed by another one, for as long as each pulls much less.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use swimring_membership::{Instance, Instant};
 use swimring_ring::RingMember;
 
-use super::message::{Change, Listing, PrefillState, Request};
+use super::message::{Change, Listed, Listing, PrefillState, Request};
 use super::{Priority, SILENCE_MAX, Share, Transfers};
 use crate::replica::stored::Stored;
 use crate::replica::stored::arcs::GROUPS;
@@ -29,6 +29,8 @@ struct Scan {
     change: Change,
     /// `None`: the pass has listed all groups.
     next_group: Option<u16>,
+    /// The processes that it pulls from: the source, and those to which the source has referred it.
+    suppliers: BTreeSet<Instance>,
     is_asking: bool,
     is_done: bool,
     /// When it gives up, unless the source answers. `None` while it waits for its turn.
@@ -50,12 +52,14 @@ impl Transfers {
     pub(super) fn poll_scan<W>(&mut self, now: Instant, stored: &Stored<W>) -> Option<(Instance, Request)> {
         let has_room = stored.entries.fits_with_half_reserve(self.staging.size());
         for (source, scan) in self.scans.0.iter_mut().filter(|(_, scan)| !scan.is_done).take(SCANNED_MAX) {
-            if scan.next_group.is_none() && !self.pulls.has_work_at(*source) {
+            let is_pulling = scan.suppliers.iter().any(|supplier| self.pulls.has_work_at(*supplier));
+            if scan.next_group.is_none() && !is_pulling {
                 scan.end_pass(now);
             }
             scan.is_done |= !has_room;
             scan.deadline.get_or_insert(now + SILENCE_MAX);
-            let may_ask = !scan.is_done && !scan.is_asking && !self.pulls.has_backlog_at(*source);
+            let has_backlog = scan.suppliers.iter().any(|supplier| self.pulls.has_backlog_at(*supplier));
+            let may_ask = !scan.is_done && !scan.is_asking && !has_backlog;
             if may_ask && let Some(first_group) = scan.next_group {
                 scan.is_asking = true;
                 return Some((*source, Request::List { change: scan.change.clone(), first_group }));
@@ -80,8 +84,18 @@ impl Transfers {
         scan.next_group = next_group;
         scan.deadline = Some(now + STALL_MAX);
         stored.clock.hear(now, time);
-        for manifest in manifests {
-            self.want(now, stored, from, manifest, Priority::Background);
+        // On a slow link, further suppliers would only crowd out the calls of clients.
+        let has_spare_bandwidth = self.pulls.is_fast(from);
+        let mut wanted = Vec::new();
+        for Listed { supplier, manifest } in manifests {
+            let member = stored.view.as_ref().and_then(|view| view.others.get(&supplier));
+            let usable = member.filter(|member| member.has_transfers && has_spare_bandwidth);
+            let supplier = usable.map_or(from, |member| member.process);
+            scan.suppliers.insert(supplier);
+            wanted.push((supplier, manifest));
+        }
+        for (supplier, manifest) in wanted {
+            self.want(now, stored, supplier, manifest, Priority::Background);
         }
     }
 }
@@ -100,8 +114,8 @@ impl Scans {
         self.0.retain(|source, _| view.has_other(*source) && view.is_owner(source.node));
     }
 
-    pub(super) fn note_piece(&mut self, now: Instant, source: Instance, bytes: usize) {
-        if let Some(scan) = self.0.get_mut(&source) {
+    pub(super) fn note_piece(&mut self, now: Instant, supplier: Instance, bytes: usize) {
+        for scan in self.0.values_mut().filter(|scan| scan.suppliers.contains(&supplier)) {
             scan.pulled_bytes += bytes;
             scan.deadline = Some(now + STALL_MAX);
         }
@@ -140,6 +154,7 @@ impl Scan {
         Self {
             change,
             next_group: Some(0),
+            suppliers: BTreeSet::new(),
             is_asking: false,
             is_done: false,
             deadline: None,

@@ -22,6 +22,8 @@ const PIECE_BYTES_MIN: usize = 96 << 10;
 pub(super) const PIECE_BYTES_MAX: usize = 512 << 10;
 /// Pieces shrink while they take this much longer than the quickest one.
 const QUEUE_TIME_MAX: Duration = Duration::from_millis(40);
+/// A piece may also take so many further round trips without any queue: one for QUIC's pacing, and one for a lost packet.
+const FURTHER_ROUND_TRIPS: u32 = 2;
 /// If a piece takes longer, even small ones keep the queue of the link full, and that drops the packets of other connections.
 const SLOW_PIECE: Duration = Duration::from_millis(400);
 /// A pull for which calls wait begins while its source has fewer in flight. Any other needs the second and third limit.
@@ -87,6 +89,8 @@ struct Source {
     in_flight: usize,
     piece_bytes: usize,
     quickest: Duration,
+    /// The shortest round trip of a listing. These are short, so it tells a long link from a slow one.
+    distance: Option<Duration>,
     paused_until: Instant,
     /// After a slow piece, background pulls go one by one, and leave the link idle until then.
     rests_until: Option<Instant>,
@@ -270,6 +274,16 @@ impl Pulls {
         self.sources.iter_mut().find_map(|(process, source)| Some((*process, source.poll_pull(now, allows_bulk)?)))
     }
 
+    pub(super) fn note_listing(&mut self, from: Instance, took: Duration) {
+        let source = self.sources.entry(from).or_insert_with(Source::new);
+        source.distance = Some(source.distance.map_or(took, |distance| distance.min(took)));
+    }
+
+    /// Whether large pieces of this source arrive without building a queue.
+    pub(super) fn is_fast(&self, source: Instance) -> bool {
+        self.sources.get(&source).is_some_and(|source| source.piece_bytes >= PIECE_BYTES_MAX / 2)
+    }
+
     pub(super) fn abandon(&mut self, pull: Pull) {
         self.arrivals.extend(pull.wants.values().map(|want| Arrival::failure(want.id)));
     }
@@ -308,6 +322,7 @@ impl Source {
             in_flight: 0,
             piece_bytes: PIECE_BYTES_MIN,
             quickest: Duration::MAX,
+            distance: None,
             paused_until: Instant::ORIGIN,
             rests_until: None,
         }
@@ -386,7 +401,8 @@ impl Source {
     fn note_round_trip(&mut self, now: Instant, took: Duration) {
         self.rests_until = (took > SLOW_PIECE).then(|| now + took.min(2 * SLOW_PIECE) / 2);
         self.quickest = self.quickest.min(took);
-        let has_queued = took > self.quickest + QUEUE_TIME_MAX;
+        let further_round_trips = (FURTHER_ROUND_TRIPS * self.distance.unwrap_or_default()).min(SLOW_PIECE / 2);
+        let has_queued = took > self.quickest + QUEUE_TIME_MAX.max(further_round_trips);
         let piece_bytes = if has_queued { self.piece_bytes / 2 } else { self.piece_bytes + self.piece_bytes / 4 };
         self.piece_bytes = piece_bytes.clamp(PIECE_BYTES_MIN, PIECE_BYTES_MAX);
     }
@@ -400,5 +416,26 @@ impl Pull {
         let wanted = unasked.map(|want| (want.scope.clone(), std::mem::take(&mut want.lacked))).collect();
         let outdated = self.wants.values_mut().flat_map(|want| std::mem::take(&mut want.outdated)).collect();
         PieceRequest { pull: self.id, number, bytes_max: self.piece_bytes, wanted, outdated }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn piece_bytes_after(distance_ms: u64, pieces_ms: u64) -> usize {
+        let distance = Some(Duration::from_millis(distance_ms));
+        let mut source = Source { quickest: Duration::from_millis(90), distance, ..Source::new() };
+        for _ in 0..20 {
+            source.note_round_trip(Instant::ORIGIN, Duration::from_millis(pieces_ms));
+        }
+        source.piece_bytes
+    }
+
+    #[test]
+    fn pieces_grow_on_a_long_link_that_loses_packets_but_not_behind_a_queue() {
+        assert_eq!(piece_bytes_after(80, 200), PIECE_BYTES_MAX);
+        assert_eq!(piece_bytes_after(80, 300), PIECE_BYTES_MIN);
+        assert_eq!(piece_bytes_after(1, 200), PIECE_BYTES_MIN);
     }
 }

@@ -8,7 +8,7 @@ use swimring_membership::{Instance, Instant};
 
 use super::Transfers;
 use super::collections::Departing;
-use super::manifest::{Named, Outdated, Scope, Unit, hash_of_key};
+use super::manifest::{ANY_REVISION, Named, Outdated, Scope, Unit, hash_of_key};
 use super::message::{Piece, PieceRequest, Shipped};
 use super::pulls::PIECE_BYTES_MAX;
 use crate::replica::stored::encoding::{Item, encode_long};
@@ -79,7 +79,8 @@ impl Shipments {
     fn begin<W>(&self, stored: &Stored<W>, wanted: &[(Scope, BTreeSet<Unit>)]) -> Option<Shipment> {
         let mut shipment = Shipment::default();
         for (scope, units) in wanted {
-            if scope.revision != self.revision || !scope.is_valid(stored) {
+            let is_void = scope.revision != self.revision && scope.revision != ANY_REVISION;
+            if is_void || !scope.is_valid(stored) {
                 return None;
             }
             let entries = scope.entries(stored).filter(|entry| units.contains(&scope.unit_of(entry)));
