@@ -142,8 +142,13 @@ fn service_of(name: &str) -> String {
 impl Declaration {
     fn check(&self) -> Result<(), InvalidWork> {
         let TaskLimits { tasks, mailbox, at_once, idle_after, load_within, command_within, stop_within } = self.limits;
-        let settings =
-            WorkSettings { name: self.name.into(), shards: self.shards.unwrap_or(1), stop_within, job_terms: None };
+        let settings = WorkSettings {
+            name: self.name.into(),
+            shards: self.shards.unwrap_or(1),
+            stop_within,
+            job_terms: None,
+            is_external: false,
+        };
         settings.check([].iter())?;
         let needs = |what: String| Err(InvalidWork::Live(self.name.into(), what));
         if service_of(self.name).len() > SERVICE_BYTES_MAX {

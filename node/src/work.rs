@@ -157,6 +157,7 @@ impl RegisteredWork {
             shards: shards.count,
             stop_within: shards.stop_within,
             job_terms: None,
+            is_external: false,
         };
         Self { settings, runner_at: Box::new(runner_at) }
     }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use swimring_forwarder::wire::Scope;
 use swimring_forwarder::{Ownership, Resolution};
@@ -27,6 +28,7 @@ pub struct View {
     digest: u128,
     me: Instance,
     confirmed: bool,
+    stall_limit: Duration,
     delays_work: bool,
     /// Such a process knows only the members that it happened to meet, and sends them no calls.
     has_given_up_joining: bool,
@@ -64,6 +66,7 @@ impl View {
             digest: membership.roster().digest(),
             me: membership.record().instance(),
             confirmed: membership.is_confirmed(),
+            stall_limit: membership.stall_limit(),
             delays_work: false,
             has_given_up_joining: membership.has_given_up_joining(),
             founding: membership.founding(),
@@ -88,6 +91,11 @@ impl View {
     /// The digest of all present members. Nodes that agree on them have the same digest.
     pub fn digest(&self) -> u128 {
         self.digest
+    }
+
+    /// The longest liveness lease of a member that has peers.
+    pub(crate) fn stall_limit(&self) -> Duration {
+        self.stall_limit
     }
 
     /// This process.

@@ -17,6 +17,7 @@ mod fences;
 pub mod keys;
 pub mod mailbox;
 mod message;
+mod orphans;
 mod plan;
 mod standing_back;
 mod task;

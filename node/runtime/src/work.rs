@@ -49,6 +49,8 @@ pub struct WorkSettings {
     pub stop_within: Duration,
     /// The schedule of a job, and whatever else has to be the same at all members.
     pub job_terms: Option<String>,
+    /// Whether it runs in other processes, which may outlive the node.
+    pub is_external: bool,
 }
 
 /// Why a node cannot offer work.

@@ -200,7 +200,13 @@ impl Clients {
             None => (Duration::ZERO, given.unwrap_or(crate::work::STOP_WITHIN)),
         };
         let stop_within = finishes_within.saturating_add(stops_within);
-        let settings = WorkSettings { name: name.clone(), shards: query.shards.unwrap_or(1), stop_within, job_terms };
+        let settings = WorkSettings {
+            name: name.clone(),
+            shards: query.shards.unwrap_or(1),
+            stop_within,
+            job_terms,
+            is_external: true,
+        };
 
         let (sender, events) = mpsc::unbounded_channel();
         let gone = CancellationToken::new();

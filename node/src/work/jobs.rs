@@ -83,6 +83,7 @@ impl RegisteredWork {
             shards: 1,
             stop_within: STOP_WITHIN,
             job_terms: Some(schedule.to_string()),
+            is_external: false,
         };
         let periodic = Periodic::new(name, schedule)?;
         let job = Arc::new(job);

@@ -58,11 +58,11 @@ struct Cluster {
 }
 
 impl Node {
-    fn new(number: usize) -> Self {
+    fn new(number: usize, boot: u8) -> Self {
         let name = |text: &str| Name::new(text).unwrap();
         let address = ([127, 0, 0, 1], number as u16 + 1).into();
         let profile = Profile::new(name(&format!("n{number}")), address, address);
-        let start = Start { cluster: name("test"), profile, boot: 1, process_id: 1, seed: 1 };
+        let start = Start { cluster: name("test"), profile, boot: boot.into(), process_id: boot.into(), seed: 1 };
         let mut membership = Membership::new(Instant::ORIGIN, Config::preset(Preset::Lan), start).unwrap();
         membership.set_phase(Instant::ORIGIN, Phase::Ready);
         Self { membership, worker: None }
@@ -72,7 +72,7 @@ impl Node {
 impl Cluster {
     /// The first node offers the work throughout. The others may know nothing of each other, but all know that one.
     fn new(seed: u64) -> Self {
-        let nodes = (0..NODES).map(Node::new).collect();
+        let nodes = (0..NODES).map(|number| Node::new(number, 1)).collect();
         let mut cluster = Self {
             now: Instant::ORIGIN,
             rng: Rng::new(seed),
@@ -187,6 +187,14 @@ impl Cluster {
         }
     }
 
+    /// The first node learns of it at once.
+    fn crash_and_restart(&mut self, at: usize) {
+        self.running.retain(|run| run.at != at);
+        self.nodes[at] = Node::new(at, 2);
+        let record = self.nodes[at].membership.record().clone();
+        self.nodes[0].membership.merge_record(self.now, record.id(), record.bytes()).unwrap();
+    }
+
     fn settle(&mut self) {
         for _ in 0..20 {
             self.now = self.now + Duration::from_millis(500);
@@ -230,6 +238,26 @@ fn run_schedule(seed: u64) {
 fn no_shard_runs_twice_and_fences_rise_however_views_differ() {
     for seed in 0..100 {
         run_schedule(seed);
+    }
+}
+
+#[test]
+fn only_external_work_waits_for_the_lease_of_a_crashed_peer() {
+    for is_external in [false, true] {
+        let mut cluster = Cluster::new(0);
+        if is_external {
+            cluster.nodes[0].worker.as_mut().unwrap().expect_orphans();
+        }
+        cluster.nodes[1].worker = Some(Worker::new(work(), 6, STOP_WITHIN));
+        cluster.settle();
+        cluster.crash_and_restart(1);
+
+        cluster.step(0);
+        cluster.now = cluster.now + cluster.nodes[0].membership.stall_limit();
+        cluster.step(0);
+        assert_eq!(cluster.running.len(), if is_external { 3 } else { 6 });
+        cluster.settle();
+        assert_eq!(cluster.running.len(), 6);
     }
 }
 

@@ -9,6 +9,7 @@ use super::claim::Claim;
 use super::confirmation::Confirmation;
 use super::fences::Fences;
 use super::message::{Answer, Question};
+use super::orphans::Orphans;
 use super::plan::Plan;
 use super::standing_back::StandingBack;
 use super::task::{Progress, State, Task};
@@ -70,6 +71,8 @@ pub struct Worker {
     /// When the node last reached a majority. `None` without the rule.
     majority_at: Option<Instant>,
     confirmation: Confirmation,
+    /// `None` if the tasks end with their node.
+    orphans: Option<Orphans>,
     fences: Fences,
     /// The highest fence under earlier plans. Under one plan, members ask for different shards, so their fences need no order.
     fence_of_earlier_plans: u64,
@@ -98,6 +101,7 @@ impl Worker {
             tenure: Tenure::default(),
             majority_at: None,
             confirmation: Confirmation::default(),
+            orphans: None,
             fence_of_earlier_plans: 0,
             fences: Fences::default(),
             tasks: BTreeMap::new(),
@@ -108,6 +112,11 @@ impl Worker {
             waiting_since: None,
             commands: VecDeque::new(),
         }
+    }
+
+    /// The work runs in other processes, which may outlive their node.
+    pub fn expect_orphans(&mut self) {
+        self.orphans = Some(Orphans::default());
     }
 
     /// What the node's record has to say about this work.
@@ -141,6 +150,9 @@ impl Worker {
         let earlier_plan = self.follow_plan(view);
         if let Some(earlier) = &earlier_plan {
             self.confirmation.follow_peers(now, view, &earlier.peers, &self.plan.peers);
+        }
+        if let Some(orphans) = &mut self.orphans {
+            orphans.follow(now, view, &self.plan.peers);
         }
         if let Some(majority_at) = self.majority_at {
             self.confirmation.follow_majority(now, view, majority_at);
@@ -306,7 +318,8 @@ impl Worker {
     }
 
     fn start_free_shards(&mut self) {
-        if self.runs_another_count() || self.confirmation.is_awaited() {
+        let awaits_orphans = self.orphans.as_ref().is_some_and(Orphans::may_run);
+        if self.runs_another_count() || self.confirmation.is_awaited() || awaits_orphans {
             return;
         }
         let Some(claim) = &mut self.claim else { return };
@@ -391,7 +404,9 @@ impl Worker {
         let of_stage = self.stage_ends_at();
         let of_claim = self.claim.iter().chain(&self.audit).filter_map(Claim::poll_timeout);
         let of_confirmation = self.confirmation.poll_timeout();
-        self.tasks.values().filter_map(Task::poll_timeout).chain(of_stage).chain(of_claim).chain(of_confirmation).min()
+        let of_orphans = self.orphans.as_ref().and_then(Orphans::poll_timeout);
+        let of_tasks = self.tasks.values().filter_map(Task::poll_timeout);
+        of_tasks.chain(of_stage).chain(of_claim).chain(of_confirmation).chain(of_orphans).min()
     }
 
     /// What operators see of this work at this node.

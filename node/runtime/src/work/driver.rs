@@ -175,7 +175,10 @@ impl Driver {
             work.leaving.run_until_cancelled(withdrawing.cancelled()).await;
             work.send(Input::Withdraw(id));
         });
-        let worker = Worker::new(id, settings.shards, settings.stop_within());
+        let mut worker = Worker::new(id, settings.shards, settings.stop_within());
+        if settings.is_external {
+            worker.expect_orphans();
+        }
         let _is_withdrawn_on_drop = offer.withdrawn.drop_guard();
         self.offered
             .insert(id, Offered { settings, runner, _is_withdrawn_on_drop, worker, assignments: BTreeMap::new() });
