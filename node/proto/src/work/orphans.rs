@@ -1,6 +1,6 @@
 //! Runs in other processes, such as those of `swimring run`, may outlive their node until its liveness lease ends.
 //!
-//! A killed node is removed much sooner than that. So whoever takes over such runs waits for the rest of the lease.
+//! A killed node is removed much sooner than that. The next owner therefore waits for the rest of the lease.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
