@@ -16,12 +16,17 @@ const KILLED_WITHIN: Duration = Duration::from_millis(300);
 pub(super) struct Orphans {
     /// The peers that list the work, and since when each has been suspected.
     peers: BTreeMap<Instance, Option<Instant>>,
-    /// The length of a lease in the last view. It shrinks with the cluster.
-    lease: Duration,
+    /// Their lifetime in the last view. It shrinks with the cluster.
+    lifetime: Duration,
     may_run_until: Option<Instant>,
 }
 
 impl Orphans {
+    /// How long processes can outlive their node.
+    pub(super) fn lifetime(view: &View) -> Duration {
+        view.stall_limit() + KILLED_WITHIN
+    }
+
     /// `peers`: the other members that list the work in this view.
     pub(super) fn follow(&mut self, now: Instant, view: &View, peers: &[NodeId]) {
         let mut former = std::mem::take(&mut self.peers);
@@ -31,10 +36,10 @@ impl Orphans {
             self.peers.insert(process, (member.state != State::Alive).then_some(suspected_at));
         }
         for (_, suspected_at) in former.into_iter().filter(|(process, _)| has_crashed(view, *process)) {
-            let end = suspected_at.unwrap_or(now) + self.lease + KILLED_WITHIN;
+            let end = suspected_at.unwrap_or(now) + self.lifetime;
             self.may_run_until = self.may_run_until.max(Some(end));
         }
-        self.lease = view.stall_limit();
+        self.lifetime = Self::lifetime(view);
         self.may_run_until.take_if(|until| *until <= now);
     }
 

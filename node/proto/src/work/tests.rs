@@ -262,6 +262,25 @@ fn only_external_work_waits_for_the_lease_of_a_crashed_peer() {
 }
 
 #[test]
+fn new_external_work_waits_for_the_lease_of_a_crash_that_it_has_not_seen() {
+    let mut cluster = Cluster::new(0);
+    cluster.running.clear();
+    cluster.nodes[0] = Node::new(0, 2);
+    let mut worker = Worker::new(work(), 6, STOP_WITHIN);
+    worker.expect_orphans();
+    cluster.nodes[0].worker = Some(worker);
+
+    cluster.step(0);
+    cluster.now = cluster.now + cluster.nodes[0].membership.stall_limit();
+    // One step would publish that it takes shards, and the next one would start them.
+    cluster.step(0);
+    cluster.step(0);
+    assert_eq!(cluster.running.len(), 0);
+    cluster.settle();
+    assert_eq!(cluster.running.len(), 6);
+}
+
+#[test]
 #[ignore = "it takes a minute"]
 fn the_same_holds_in_thousands_of_schedules() {
     for seed in crate::testing::new_seeds(20_000) {

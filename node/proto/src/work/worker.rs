@@ -213,7 +213,9 @@ impl Worker {
     fn advance_stage(&mut self, now: Instant, view: &View) {
         let is_ready = || view.member(view.me().node).is_some_and(|own| own.record.phase() == Phase::Ready);
         match self.stage {
-            Stage::Unlisted if is_ready() => self.stage = Stage::Listed { since: now, until: now + LISTED_FOR },
+            Stage::Unlisted if is_ready() => {
+                self.stage = Stage::Listed { since: now, until: now + self.listed_for(view) }
+            }
             Stage::StandingBack { .. } if self.stage_ends_at().is_some_and(|at| at <= now) => {
                 self.standing_back.end(now, &self.plan);
                 self.stage = Stage::Taking;
@@ -226,6 +228,11 @@ impl Worker {
             }
             _ => {}
         }
+    }
+
+    /// A new worker has not seen the crashes before it, so external work waits as if one had just happened.
+    fn listed_for(&self, view: &View) -> Duration {
+        if self.orphans.is_some() { LISTED_FOR.max(Orphans::lifetime(view)) } else { LISTED_FOR }
     }
 
     fn stage_ends_at(&self) -> Option<Instant> {
