@@ -115,15 +115,22 @@ fn values_that_change_after_a_joiner_has_prefilled_them_stay_changed() {
     }
 }
 
-/// The part of all traffic during a leave that the leaving node sends.
-async fn share_of_the_leaver(sim: &Sim, leaver: usize) -> f64 {
+/// A successor pulls its first megabytes from the leaver in any case.
+const LARGE_KEYS: usize = 800;
+const LARGE_VALUE_BYTES: usize = 100_000;
+
+async fn fill_with_large_values(sim: &Sim) {
     sim.settled().await;
-    // A successor pulls its first megabytes from the leaver in any case.
-    let value = "x".repeat(100_000);
+    let value = "x".repeat(LARGE_VALUE_BYTES);
     let [map, _] = maps(&sim.node(0));
-    for key in 0..800 {
+    for key in 0..LARGE_KEYS {
         map.put(&key.to_string(), &value).await.expect("the call succeeds");
     }
+}
+
+/// The part of all traffic during a leave that the leaving node sends.
+async fn share_of_the_leaver(sim: &Sim, leaver: usize) -> f64 {
+    fill_with_large_values(sim).await;
     sim.limit_link(leaver, Some(100_000_000));
     let numbers = sim.numbers();
     let sent_by_all = || numbers.iter().map(|number| sim.sent_bytes(*number)).sum::<u64>();
@@ -154,5 +161,31 @@ fn the_values_of_a_leaver_stay_in_its_zone() {
         sim.start(2, |builder| default_mode(builder).zone("west")).await;
         let share = share_of_the_leaver(&sim, 3).await;
         assert!(share > 0.9, "it has sent only {share}");
+    });
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_leave_loses_nothing_if_an_owner_crashes_while_it_supplies_the_successors() {
+    crate::seeds([0]).run(async |sim| {
+        sim.start(4, default_mode).await;
+        fill_with_large_values(&sim).await;
+        sim.limit_link(3, Some(100_000_000));
+        let sent_before = sim.sent_bytes(2);
+        let crash_the_supplier = async {
+            while sim.sent_bytes(2) - sent_before < 5 * LARGE_VALUE_BYTES as u64 {
+                sleep(SECOND / 1_000).await;
+            }
+            assert_eq!(sim.node(0).view().ring().members().len(), 4, "the leaver still has its keys");
+            sim.kill(2).await;
+        };
+        tokio::join!(sim.leave(3), crash_the_supplier);
+        sim.settled().await;
+
+        let [map, _] = maps(&sim.node(0));
+        for key in 0..LARGE_KEYS {
+            let value = map.get(&key.to_string()).await.expect("the call succeeds");
+            assert_eq!(value.map(|value| value.len()), Some(LARGE_VALUE_BYTES), "key {key}");
+        }
     });
 }
