@@ -6,13 +6,17 @@
 Needs Linux and redis-server. The figures are medians of the rounds. Elements have about 50 bytes.
 """
 
-import multiprocessing
 import time
+from collections.abc import Callable, Sequence
 from functools import partial
 from statistics import mean, median
 
-from cluster import argument_parser, in_background, run_benchmark, swimring_and_redis
-from redis_client import Client, encode
+from harness.load import probing
+from harness.redis_client import Client, batches
+from harness.redis_servers import swimring_and_redis
+from harness.resp import Command, Word, encode
+from harness.script import argument_parser, run_benchmark
+from harness.servers import Servers
 
 SIZES = [1_000, 10_000, 100_000]
 WRITES_PER_KEY = 200
@@ -25,8 +29,11 @@ redis.call('ZADD', KEYS[1], ARGV[1], ARGV[3])
 return redis.call('EXPIRE', KEYS[1], 3600)
 """
 
+# The key of a figure is the format that prints it.
+Figures = dict[str, float]
 
-def element(command, number):
+
+def element(command: str, number: int) -> list[Word]:
     """Returns the arguments with which `command` adds one element."""
     match command:
         case "HSET":
@@ -35,19 +42,20 @@ def element(command, number):
             return [f"{number:050}"]
         case "ZADD":
             return [number, f"{number:042}"]
+    raise ValueError(f"{command} adds no element")
 
 
-def fill(client, command, key, size):
-    for first in range(0, size, 1_000):
+def fill(client: Client, command: str, key: str, size: int) -> None:
+    for numbers in batches(range(size)):
         elements = []
-        for number in range(first, first + 1_000):
+        for number in numbers:
             elements += element(command, number)
         client.call(command, key, *elements)
 
 
-def time_by_size(port, fill_command, make_write):
+def time_by_size(port: int, fill_command: str, make_write: Callable[[str, int, int], Command]) -> Figures:
     """Times the command `make_write(key, size, number)`. The sizes take turns, so that noise affects all alike."""
-    seconds = {size: [] for size in SIZES}
+    seconds: dict[int, list[float]] = {size: [] for size in SIZES}
     with Client(port) as client:
         for tag in TAGS:
             for size in SIZES:
@@ -63,21 +71,21 @@ def time_by_size(port, fill_command, make_write):
     return figures
 
 
-def add_elements(command, port):
-    def add_one(key, _size, number):
+def add_elements(command: str, port: int) -> Figures:
+    def add_one(key: str, _size: int, number: int) -> Command:
         return [command, key, *element(command, number)]
 
     return time_by_size(port, command, add_one)
 
 
-def sliding_log(port):
-    def replace_oldest(key, size, now):
+def sliding_log(port: int) -> Figures:
+    def replace_oldest(key: str, size: int, now: int) -> Command:
         return ["EVAL", SLIDING_LOG, 1, key, now, size, f"{now:042}"]
 
     return time_by_size(port, "ZADD", replace_oldest)
 
 
-def pipeline(port):
+def pipeline(port: int) -> Figures:
     """Adds 20,000 fields to a hash of 50,000."""
     seconds = []
     with Client(port) as client:
@@ -89,17 +97,7 @@ def pipeline(port):
     return {"fastest key %.0f ms": min(seconds) * 1e3, "slowest key %.0f ms": max(seconds) * 1e3}
 
 
-def time_sets(port, key, pipe):
-    """Sets a key every millisecond until a message arrives on the pipe. Replies with the seconds of the slowest SET."""
-    slowest = 0
-    with Client(port) as client:
-        pipe.send("ready")
-        while not pipe.poll(0.001):
-            slowest = max(slowest, client.time(encode("SET", key, "x")))
-    pipe.send(slowest)
-
-
-def time_sets_beside(port, hash_size, command, arguments=()):
+def time_sets_beside(port: int, hash_size: int, command: str, arguments: Sequence[Word] = ()) -> Figures:
     """Times a long command on a hash, and another client's SETs at the same owner until half a second after it."""
     command_seconds = []
     set_seconds = []
@@ -107,32 +105,29 @@ def time_sets_beside(port, hash_size, command, arguments=()):
         for key in TAGS[:3]:
             fill(client, "HSET", key, hash_size)
             encoded = encode(command, key, *arguments)
-            pipe, other_end = multiprocessing.Pipe()
-            with in_background(time_sets, port, f"{key}other", other_end):
-                other_end.close()
-                pipe.recv()
+            other_set = encode("SET", f"{key}other", "x")
+            with Client(port) as other, probing(partial(other.time, other_set), pause=0.001) as take_seconds:
                 command_seconds.append(client.time(encoded))
                 time.sleep(0.5)
-                pipe.send("stop")
-                set_seconds.append(pipe.recv())
+                set_seconds += take_seconds()
             client.call("FLUSHALL")
     return {"itself %.0f ms": max(command_seconds) * 1e3, "slowest SET %.0f ms": max(set_seconds) * 1e3}
 
 
-def beside_hgetall(port):
+def beside_hgetall(port: int) -> Figures:
     return time_sets_beside(port, hash_size=250_000, command="HGETALL")
 
 
-def beside_hset(port):
+def beside_hset(port: int) -> Figures:
     # The fields are short, because a command has at most 15 MiB.
-    fields = []
+    fields: list[Word] = []
     for number in range(500_000):
         fields += [number, "x"]
     return time_sets_beside(port, hash_size=0, command="HSET", arguments=fields)
 
 
-# Each case takes a port and returns its figures. The key of a figure is the format that prints it.
-CASES = {
+# Each case takes a port.
+CASES: dict[str, Callable[[int], Figures]] = {
     "hset": partial(add_elements, "HSET"),
     "rpush": partial(add_elements, "RPUSH"),
     "zadd": partial(add_elements, "ZADD"),
@@ -143,8 +138,8 @@ CASES = {
 }
 
 
-def compare(name, contenders, rounds):
-    samples = {contender: [] for contender in contenders}
+def compare(name: str, contenders: dict[str, Servers], rounds: int) -> None:
+    samples: dict[str, list[Figures]] = {contender: [] for contender in contenders}
     for _ in range(rounds):
         for contender, servers in contenders.items():
             samples[contender].append(CASES[name](servers.ports["a"]))
@@ -155,7 +150,7 @@ def compare(name, contenders, rounds):
         print("   ".join(columns), flush=True)
 
 
-def main():
+def main() -> None:
     parser = argument_parser(__doc__)
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--only", choices=CASES, nargs="+", default=list(CASES))

@@ -9,13 +9,17 @@ Run it in a network namespace of its own:
 import random
 import signal
 import statistics
-import threading
 import time
+from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
-from cluster import Cluster, argument_parser, resident_mib, run_benchmark
-from redis_client import Client, ErrorReply
-from slow_network import own_address, remote_address, slow_network
+from harness.cluster import Cluster
+from harness.hosts import Host
+from harness.load import Tally, repeating
+from harness.redis_client import Client, batches
+from harness.script import argument_parser, run_benchmark
+from harness.slow_network import Conditions, as_remote, own_address, slow_network
+from harness.usage import resident_mib
 
 LOSS = 0.005
 SMALL_KEYS = 2_000
@@ -29,7 +33,7 @@ JOINER = "joiner"
 class Layout(NamedTuple):
     round_trip_s: float
     preset: str
-    zone_of: dict
+    zone_of: dict[str, int]
 
 
 LAYOUTS = {
@@ -39,116 +43,99 @@ LAYOUTS = {
 
 
 class SpreadCluster(Cluster):
-    def __init__(self, program, layout):
-        super().__init__(program, [name for name in layout.zone_of if name != JOINER])
+    def __init__(self, program: str, layout: Layout) -> None:
+        hosts = {}
+        for number, name in enumerate(layout.zone_of, 1):
+            hosts[name] = Host(name, own_address(layout.zone_of[name], number))
+        joiner = hosts.pop(JOINER)
+        super().__init__(program, list(hosts.values()), ["--preset", layout.preset])
+        self.add_host(joiner)
         self.layout = layout
+        for name, zone in layout.zone_of.items():
+            self.options_of[name] = ["--zone", f"zone{zone}", "--advertise", self.gossip_address(name)]
 
-    def address(self, address_of, name):
-        host = 1 + list(self.layout.zone_of).index(name)
-        return f"{address_of(self.layout.zone_of[name], host)}:7946"
+    def gossip_address(self, name: str) -> str:
+        return as_remote(super().gossip_address(name))
 
-    def node_command(self, name):
-        command = [self.program, "node", "--identity", name, "--admin", f"./{name}.sock", "--log-format", "json"]
-        command += ["--listen", self.address(own_address, name), "--advertise", self.address(remote_address, name)]
-        command += ["--seed", ",".join(self.address(remote_address, seed) for seed in self.names)]
-        command += ["--zone", f"zone{self.layout.zone_of[name]}", "--preset", self.layout.preset]
-        return [*command, "--expect", str(len(self.names)), "--redis", "127.0.0.1:0"]
-
-    def settle(self):
+    def settle(self) -> None:
         newest = list(self.processes)[-1]
-        self.run("check", "--wait", "900", "--admin", f"./{newest}.sock")
+        self.check(newest, seconds=900)
 
 
 class Users:
-    """Clients that read or write small values, one command after the other, until the block ends."""
+    """Reads or writes small values."""
 
-    def __init__(self, cluster, commands):
-        self.port = cluster.ports[ENTRY]
+    def __init__(self, commands: Sequence[str]) -> None:
         self.commands = commands
-        self.times_ms = []
-        self.failures = 0
-        self.stop = threading.Event()
-        self.threads = [threading.Thread(target=self.run, daemon=True) for _ in range(CLIENTS)]
+        self.tally = Tally()
+        self.missing_keys: list[str] = []
 
-    def __enter__(self):
-        for thread in self.threads:
-            thread.start()
-        return self
+    def send_command(self, client: Client) -> None:
+        key = f"small{random.randrange(SMALL_KEYS)}"
+        if random.choice(self.commands) == "GET":
+            reply = self.tally.call(client, "GET", key)
+        else:
+            reply = self.tally.call(client, "SET", key, key, "XX")
+        if reply is None:
+            self.missing_keys.append(key)
 
-    def __exit__(self, *_exception):
-        self.stop.set()
-        for thread in self.threads:
-            thread.join()
-
-    def run(self):
-        with Client(self.port) as client:
-            while not self.stop.wait(0.02):
-                key = f"small{random.randrange(SMALL_KEYS)}"
-                command = ("GET", key) if random.choice(self.commands) == "GET" else ("SET", key, key, "XX")
-                began = time.monotonic()
-                [reply] = client.pipeline([command])
-                self.times_ms.append((time.monotonic() - began) * 1_000)
-                self.failures += reply is None or isinstance(reply, ErrorReply)
-
-    def __str__(self):
-        percentiles = statistics.quantiles(self.times_ms, n=100, method="inclusive")
-        times = f"median {percentiles[49]:.1f} ms, p99 {percentiles[98]:.0f} ms, slowest {max(self.times_ms):.0f} ms"
-        return f"{self.failures} of {len(self.times_ms)} commands failed; {times}"
+    def __str__(self) -> str:
+        failures = len(self.tally.errors) + len(self.missing_keys)
+        times_ms = [wait * 1_000 for wait in self.tally.waits]
+        percentiles = statistics.quantiles(times_ms, n=100, method="inclusive")
+        times = f"median {percentiles[49]:.1f} ms, p99 {percentiles[98]:.0f} ms, slowest {max(times_ms):.0f} ms"
+        return f"{failures} of {len(times_ms)} commands failed; {times}"
 
 
-def report(cluster, title, action, commands=("GET", "SET")):
-    with Users(cluster, commands) as users:
+def report(cluster: Cluster, title: str, action: Callable[[], None], commands: Sequence[str] = ("GET", "SET")) -> None:
+    users = Users(commands)
+    with repeating(cluster.ports[ENTRY], [users.send_command] * CLIENTS, pause=0.02):
         began = time.monotonic()
         action()
         took = time.monotonic() - began
     print(f"  {title}: {took:.1f} s; {users}", flush=True)
 
 
-def fill(cluster, values):
+def fill(cluster: Cluster, values: dict[str, str]) -> None:
     with Client(cluster.ports[ENTRY]) as client:
-        for start in range(0, len(values), 100):
-            client.pipeline_with_retries([("SET", key, value) for key, value in values[start : start + 100]])
+        for keys in batches(list(values), size=100):
+            client.pipeline_with_retries([("SET", key, values[key]) for key in keys])
 
 
-def count_lost(cluster, values):
+def count_lost(cluster: Cluster, values: dict[str, str]) -> int:
+    lost = 0
     with Client(cluster.ports[ENTRY]) as client:
-        batches = (values[start : start + 100] for start in range(0, len(values), 100))
-        return sum(
-            found != value
-            for batch in batches
-            for (_, value), found in zip(batch, client.pipeline_with_retries([("GET", key) for key, _ in batch]))
-        )
+        for keys in batches(list(values), size=100):
+            replies = client.pipeline_with_retries([("GET", key) for key in keys])
+            lost += sum(reply != values[key] for key, reply in zip(keys, replies))
+    return lost
 
 
-def restart_all(cluster):
+def restart_all(cluster: Cluster) -> None:
     for name in cluster.names:
         if name != ENTRY:
-            cluster.stop(signal.SIGTERM, [name])
-            cluster.start([name])
-            cluster.settle()
+            cluster.restart(name)
 
 
-def crash(cluster):
+def crash(cluster: SpreadCluster) -> None:
     cluster.stop(signal.SIGKILL, ["b"])
     time.sleep(60 if cluster.layout.preset == "wan" else 10)
 
 
-def join(cluster):
+def join(cluster: Cluster) -> None:
     cluster.start([JOINER])
     cluster.settle()
 
 
-def measure(program, layout, conditions, megabytes):
-    def set_far(is_far):
+def measure(program: str, layout: Layout, conditions: Conditions, megabytes: int) -> None:
+    def set_far(is_far: bool) -> None:
         conditions.round_trip_s.value = layout.round_trip_s if is_far else 0
         conditions.loss.value = LOSS if is_far else 0
 
-    small = [(f"small{number}", f"small{number}") for number in range(SMALL_KEYS)]
-    large = [(f"large{number}", LARGE_VALUE) for number in range(megabytes * 1_000_000 // len(LARGE_VALUE))]
-    with SpreadCluster(program, layout) as cluster:
-        set_far(True)
-        cluster.start()
-        cluster.settle()
+    small = {f"small{number}": f"small{number}" for number in range(SMALL_KEYS)}
+    large = {f"large{number}": LARGE_VALUE for number in range(megabytes * 1_000_000 // len(LARGE_VALUE))}
+    set_far(True)
+    with SpreadCluster(program, layout).running() as cluster:
         fill(cluster, small)
         report(cluster, "reads", lambda: time.sleep(10), ["GET"])
         report(cluster, "writes", lambda: time.sleep(10), ["SET"])
@@ -162,10 +149,10 @@ def measure(program, layout, conditions, megabytes):
         report(cluster, "a join", lambda: join(cluster))
         set_far(False)
         print(f"  the joiner has {resident_mib(cluster.processes[JOINER]):.0f} MiB;", end=" ")
-        print(f"{count_lost(cluster, small + large)} values are lost")
+        print(f"{count_lost(cluster, small | large)} values are lost")
 
 
-def main():
+def main() -> None:
     parser = argument_parser(__doc__)
     parser.add_argument("--only", choices=LAYOUTS)
     parser.add_argument("--megabytes", type=int, default=600, help="the values before the join, which moves a third")

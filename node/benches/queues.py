@@ -12,95 +12,94 @@ Needs Linux, Node.js, redis-server and redis-benchmark.
 """
 
 import contextlib
-import resource
 import signal
 import subprocess
 import sys
-import threading
 import time
-from concurrent.futures import ThreadPoolExecutor
+from argparse import Namespace
+from collections.abc import Iterator
 from pathlib import Path
 from statistics import median
+from typing import NamedTuple
 
-from cluster import (
-    Cluster,
-    Redis,
+from harness.cluster import Cluster
+from harness.hosts import on_loopback
+from harness.load import Tally, repeating
+from harness.redis_benchmark import Load
+from harness.redis_client import Client
+from harness.redis_servers import Redis
+from harness.resp import encode
+from harness.script import (
     argument_parser,
-    cpu_seconds,
-    peak_resident_mib,
+    raise_open_files_limit,
     require,
     run_benchmark,
 )
-from redis_client import Client, ErrorReply, Load, encode
+from harness.servers import Servers
+from harness.usage import peak_resident_mib
 
 NAMES = ["a", "b", "c"]
 JOB = "x" * 1_000
 JOBS_PER_PUSH = 500
 
 
-class SyncedRedis(Redis):
-    def server_command(self, name):
-        return [*super().server_command(name), "--appendfsync", "always"]
+class JobSample(NamedTuple):
+    per_second: float
+    # Of all servers, for each job.
+    cpu_us: float
 
 
-def run_bullmq(servers, name, arguments):
-    """Returns jobs a second, and the CPU time of all servers for each job, in microseconds."""
+def run_bullmq(servers: Servers, name: str, arguments: Namespace) -> JobSample:
     words = [Path(__file__).with_suffix(".js"), servers.ports[name], "{q}", arguments.jobs, arguments.concurrency]
-    cpu_before = cpu_seconds(servers.processes.values())
-    rate = float(subprocess.check_output(["node", *map(str, words)]))
-    return rate, (cpu_seconds(servers.processes.values()) - cpu_before) * 1e6 / arguments.jobs
+    cpu_before = servers.cpu_seconds()
+    output = subprocess.check_output(["node", *map(str, words)])
+    cpu_used = servers.cpu_seconds() - cpu_before
+    return JobSample(per_second=float(output), cpu_us=cpu_used * 1e6 / arguments.jobs)
 
 
-def bullmq(cluster, arguments):
+def bullmq(cluster: Cluster, arguments: Namespace) -> None:
     require("node")
-    with SyncedRedis(["primary", "replica"], saves=True) as redis:
-        redis.start()
+    with Redis(on_loopback(["primary", "replica"]), ["--appendfsync", "always"], saves=True).running() as redis:
         entries = {"primary": redis} | dict.fromkeys(NAMES, cluster)
         rounds = []
         for _ in range(arguments.rounds):
             rounds.append({name: run_bullmq(servers, name, arguments) for name, servers in entries.items()})
     for name in entries:
-        rate, cpu_us = map(median, zip(*(samples[name] for samples in rounds)))
-        ratio = median(samples[name][0] / samples["primary"][0] for samples in rounds)
+        rate = median(samples[name].per_second for samples in rounds)
+        cpu_us = median(samples[name].cpu_us for samples in rounds)
+        ratio = median(samples[name].per_second / samples["primary"].per_second for samples in rounds)
         print(f"bullmq at {name:<8} {rate:6.0f} jobs/s   cpu {cpu_us:5.0f} us   rate x{ratio:.2f}", flush=True)
 
 
-def repeat(port, commands, stop):
-    """Returns the errors, and the longest wait."""
-    errors = []
-    longest = 0.0
-    with Client(port) as client:
-        while not stop.wait(0.01):
-            for command in commands:
-                began = time.monotonic()
-                errors += [reply for reply in client.pipeline([command]) if isinstance(reply, ErrorReply)]
-                longest = max(longest, time.monotonic() - began)
-    return errors, longest
+def restart_under_load(cluster: Cluster, name: str, port: int) -> None:
+    queue = Tally()
+    other_keys = Tally()
 
+    def push_and_pop(client: Client) -> None:
+        queue.call(client, "RPUSH", "backlog", JOB)
+        queue.call(client, "LPOP", "backlog")
 
-def restart_under_load(cluster, name, port):
-    loads = {
-        "queue": [("RPUSH", "backlog", JOB), ("LPOP", "backlog")],
-        "other keys": [("SET", f"other:{number}", "x") for number in range(9)],
-    }
-    stop = threading.Event()
+    def set_other_keys(client: Client) -> None:
+        for number in range(9):
+            other_keys.call(client, "SET", f"other:{number}", "x")
+
     began = time.monotonic()
-    with ThreadPoolExecutor(len(loads)) as pool:
-        running = {load: pool.submit(repeat, port, commands, stop) for load, commands in loads.items()}
-        try:
-            cluster.stop(signal.SIGTERM, [name])
-            cluster.start([name])
-            cluster.run("check", "--wait", "300", "--admin", f"./{name}.sock")
-        finally:
-            stop.set()
+    with repeating(port, [push_and_pop, set_other_keys], pause=0.01):
+        cluster.stop(signal.SIGTERM, [name])
+        cluster.start([name])
+        cluster.check(name, seconds=300)
     peak = max(map(peak_resident_mib, cluster.processes.values()))
     print(f"backlog: {name} restarts in {time.monotonic() - began:.0f} s, peak {peak:.0f} MiB")
-    for load, future in running.items():
-        errors, longest = future.result()
-        print(f"  {load}: {len(errors)} failed, longest wait {longest:.2f} s", *errors[:1], flush=True)
+    print_tally("queue", queue)
+    print_tally("other keys", other_keys)
 
 
-def backlog(cluster, arguments):
+def print_tally(title: str, tally: Tally) -> None:
+    figures = f"{len(tally.errors)} failed, longest wait {tally.longest_wait:.2f} s"
+    print(f"  {title}: {figures}", *tally.errors[:1], flush=True)
+
+
+def backlog(cluster: Cluster, arguments: Namespace) -> None:
     with Client(cluster.ports["a"]) as client:
         for _ in range(arguments.backlog // JOBS_PER_PUSH):
             client.call("RPUSH", "backlog", *[JOB] * JOBS_PER_PUSH)
@@ -113,41 +112,54 @@ def backlog(cluster, arguments):
 
 
 @contextlib.contextmanager
-def blocked_clients(port, count):
+def blocked_clients(port: int, count: int) -> Iterator[None]:
     """Half of them wait for one list, and the others for a list each."""
     with contextlib.ExitStack() as connections:
         for number in range(count):
             client = connections.enter_context(Client(port))
             client.socket.sendall(encode("BRPOP", f"idle:{number if number % 2 else 'shared'}", 0))
         observer = connections.enter_context(Client(port))
-        while f"blocked_clients:{count}\r" not in observer.call("INFO", "clients"):
+        while f"blocked_clients:{count}\r" not in str(observer.call("INFO", "clients")):
             time.sleep(0.1)
         time.sleep(1)
         yield
 
 
-def blocked(cluster, arguments):
-    require("redis-benchmark")
+class BlockedSample(NamedTuple):
+    idle_cpu_percent: float
+    reads_per_second: float
+    writes_per_second: float
+
+
+def measure_beside_blocked(cluster: Cluster, count: int) -> BlockedSample:
     port = cluster.ports["a"]
+    idle_seconds = 2
+    with blocked_clients(port, count):
+        cpu_before = cluster.cpu_seconds()
+        time.sleep(idle_seconds)
+        cpu_used = cluster.cpu_seconds() - cpu_before
+        reads = Load("get", 50_000).run(port)
+        writes = Load("set", 20_000).run(port)
+    return BlockedSample(cpu_used / idle_seconds * 100, reads.per_second, writes.per_second)
 
-    def sample(count):
-        with blocked_clients(port, count):
-            cpu_before = cpu_seconds(cluster.processes.values())
-            time.sleep(2)
-            idle_percent = (cpu_seconds(cluster.processes.values()) - cpu_before) / 2 * 100
-            return idle_percent, Load("get", 50_000).run(port).per_second, Load("set", 20_000).run(port).per_second
 
+def blocked(cluster: Cluster, arguments: Namespace) -> None:
+    require("redis-benchmark")
     counts = [0, arguments.blocked]
-    rounds = [{count: sample(count) for count in counts} for _ in range(arguments.rounds)]
+    rounds = []
+    for _ in range(arguments.rounds):
+        rounds.append({count: measure_beside_blocked(cluster, count) for count in counts})
     for count in counts:
-        idle, reads, writes = map(median, zip(*(samples[count] for samples in rounds)))
+        idle = median(samples[count].idle_cpu_percent for samples in rounds)
+        reads = median(samples[count].reads_per_second for samples in rounds)
+        writes = median(samples[count].writes_per_second for samples in rounds)
         print(f"{count:5} blocked: idle {idle:.1f} % of a core   GET {reads:.0f}/s   SET {writes:.0f}/s", flush=True)
 
 
 PARTS = {"bullmq": bullmq, "backlog": backlog, "blocked": blocked}
 
 
-def main():
+def main() -> None:
     parser = argument_parser(__doc__)
     parser.add_argument("--only", choices=PARTS, nargs="+", default=list(PARTS))
     parser.add_argument("--rounds", type=int, default=3)
@@ -156,13 +168,10 @@ def main():
     parser.add_argument("--backlog", type=int, default=500_000, help="jobs of 1 kB")
     parser.add_argument("--blocked", type=int, default=5_000, help="clients")
     arguments = parser.parse_args()
-    _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
+    raise_open_files_limit()
     options = ["--majority", "--save-sync", "--max-memory", "1GiB"]
     for name in arguments.only:
-        with Cluster(arguments.program, NAMES, options=options, saves=True) as cluster:
-            cluster.start()
-            cluster.settle()
+        with Cluster(arguments.program, on_loopback(NAMES), options, saves=True).running() as cluster:
             PARTS[name](cluster, arguments)
 
 
