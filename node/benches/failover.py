@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Measures what one failing server costs the clients on the other hosts: in Swimring, etcd, Redis with Sentinel and nginx.
+"""Measures what one failing server costs the clients on other hosts: in Swimring, etcd, Redis with Sentinel and nginx.
 
 Needs Linux, Python 3.11, ip, and the compared servers. It creates its own network namespaces, and needs no root:
 
@@ -33,17 +33,24 @@ import contextlib
 import os
 import random
 import re
-import resource
 import signal
 import statistics
 import sys
 import time
+from argparse import Namespace
+from collections.abc import Callable, Iterator, Sequence
 from typing import NamedTuple
 
-from cluster import argument_parser, require, run_benchmark
 from failover_load import GIVE_UP_AFTER, Load
-from failover_systems import SYSTEMS
-from hosts import bridged_hosts, isolate_process
+from failover_systems import SYSTEMS, System
+from harness.bridge import BridgedHost, bridged_hosts, isolate_process
+from harness.script import (
+    argument_parser,
+    number_in,
+    raise_open_files_limit,
+    require,
+    run_benchmark,
+)
 
 # Seconds of load before the fault. They vary, so that the fault meets the timers of the servers in any phase.
 WARM_UP = (0.5, 1.5)
@@ -55,38 +62,38 @@ COLUMNS = ["system", "nodes", "fault", "longest wait, median", "longest wait, wo
 COLUMNS += ["failed reads", "unknown writes", "lost writes", "stale reads"]
 
 
-def kill(system, host):
-    system.stop(signal.SIGKILL, [host.name])
+def kill(system: System, host: BridgedHost) -> None:
+    system.servers.stop(signal.SIGKILL, [host.name])
 
 
-def vanish(system, host):
+def vanish(system: System, host: BridgedHost) -> None:
     host.unplug()
     kill(system, host)
 
 
-def restart(system, host):
+def restart(system: System, host: BridgedHost) -> None:
     kill(system, host)
-    system.start_server(host)
+    system.servers.spawn(host.name)
 
 
-def cut(_system, host, seconds):
+def cut(_system: System, host: BridgedHost, seconds: float) -> None:
     host.unplug()
     time.sleep(seconds)
     host.plug_in()
 
 
-def pause(system, host, seconds):
-    process = system.processes[host.name]
+def pause(system: System, host: BridgedHost, seconds: float) -> None:
+    process = system.servers.processes[host.name]
     process.send_signal(signal.SIGSTOP)
     time.sleep(seconds)
     process.send_signal(signal.SIGCONT)
 
 
 FAULTS = {"kill": kill, "vanish": vanish, "restart": restart}
-TIMED_FAULTS = {"cut": cut, "pause": pause}
+TIMED_FAULTS: dict[str, Callable[[System, BridgedHost, float], None]] = {"cut": cut, "pause": pause}
 
 
-def inject(fault, system, host):
+def inject(fault: str, system: System, host: BridgedHost) -> None:
     name, _, seconds = fault.partition(":")
     if seconds:
         TIMED_FAULTS[name](system, host, float(seconds))
@@ -105,8 +112,8 @@ class Round(NamedTuple):
     lag: float
 
 
-def summarize(load, fault_at, lost_writes):
-    commands = [command for command in load.commands if command.ended_at >= fault_at]
+def summarize(load: Load, fault_at: float, lost_writes: int) -> Round:
+    commands = [command for command in load.commands if command.due_at + command.wait >= fault_at]
     disrupted = [command for command in commands if command.failures or command.wait > SLOW]
     return Round(
         longest_wait=max(command.wait for command in commands),
@@ -120,7 +127,7 @@ def summarize(load, fault_at, lost_writes):
     )
 
 
-async def inject_and_observe(fault, system, victim, load):
+async def inject_and_observe(fault: str, system: System, victim: BridgedHost, load: Load) -> float:
     """Returns the time of the fault, once the system has recovered."""
     await asyncio.sleep(random.uniform(*WARM_UP))
     fault_at = time.monotonic()
@@ -132,9 +139,7 @@ async def inject_and_observe(fault, system, victim, load):
     return fault_at
 
 
-async def measure_round(system, fault, rate):
-    await system.settle()
-    victim = await system.choose_victim()
+async def measure_round(system: System, victim: BridgedHost, fault: str, rate: int) -> Round:
     survivors = [host for host in system.hosts if host is not victim]
     with contextlib.ExitStack() as stack:
         load = Load([stack.enter_context(contextlib.closing(system.client(host))) for host in survivors])
@@ -146,7 +151,7 @@ async def measure_round(system, fault, rate):
     return summarize(load, fault_at, lost_writes)
 
 
-def cells_of(rounds, stores_values):
+def cells_of(rounds: list[Round], stores_values: bool) -> list[str | int]:
     waits = [result.longest_wait for result in rounds]
     return [
         f"{statistics.median(waits):.2f} s",
@@ -159,21 +164,23 @@ def cells_of(rounds, stores_values):
     ]
 
 
-def remarks_on(rounds):
+def remarks_on(rounds: list[Round]) -> Iterator[str]:
     failures: collections.Counter[str] = sum((result.failures for result in rounds), collections.Counter())
     if failures:
-        yield "failed attempts of all rounds: " + ", ".join(f"{kind} ({count})" for kind, count in failures.most_common())
+        yield "failed attempts of all rounds: " + ", ".join(
+            f"{kind} ({count})" for kind, count in failures.most_common()
+        )
     lag = max(result.lag for result in rounds)
     if lag > SLOW / 2:
         yield f"the clients themselves were up to {lag:.2f} s late, which adds to the waits"
 
 
-def print_row(cells):
+def print_row(cells: Sequence[str | int]) -> None:
     texts = [str(cell).ljust(max(9, len(column))) for cell, column in zip(cells, COLUMNS)]
     print(f"| {' | '.join(texts)} |", flush=True)
 
 
-def measure_system(name, arguments):
+def measure_system(name: str, arguments: Namespace) -> list[str]:
     """Prints the rows of a system, and returns its lines for below the table."""
     kind = SYSTEMS[name]
     notes = [f"- **{name}**: {kind([], arguments).version()}; {kind.settings}."]
@@ -181,21 +188,22 @@ def measure_system(name, arguments):
         for fault in arguments.faults:
             rounds = []
             for _ in range(arguments.rounds):
-                with bridged_hosts(nodes) as hosts, kind(hosts, arguments) as system:
+                with bridged_hosts(nodes) as hosts, contextlib.closing(kind(hosts, arguments)) as system:
                     system.start()
-                    rounds.append(asyncio.run(measure_round(system, fault, arguments.rate)))
+                    victim = system.choose_victim()
+                    rounds.append(asyncio.run(measure_round(system, victim, fault, arguments.rate)))
             print_row([name, nodes, fault, *cells_of(rounds, kind.stores_values)])
             notes += [f"  - {nodes} nodes, {fault}: {remark}" for remark in remarks_on(rounds)]
     return notes
 
 
-def system_name(text):
+def system_name(text: str) -> str:
     if text not in SYSTEMS:
         raise argparse.ArgumentTypeError(f"'{text}' is none of {', '.join(SYSTEMS)}")
     return text
 
 
-def fault_name(text):
+def fault_name(text: str) -> str:
     name, _, seconds = text.partition(":")
     if text in FAULTS or (name in TIMED_FAULTS and re.fullmatch(r"\d*\.?\d+", seconds)):
         return text
@@ -203,22 +211,15 @@ def fault_name(text):
     raise argparse.ArgumentTypeError(f"'{text}' is none of {', '.join(known)}")
 
 
-def number_in(least, most):
-    def parse(text):
-        if not text.isdecimal() or not least <= int(text) <= most:
-            raise argparse.ArgumentTypeError(f"'{text}' is not a whole number from {least} to {most}")
-        return int(text)
-
-    return parse
-
-
-def list_of(parse):
+def list_of(parse: Callable[[str], object]) -> Callable[[str], object]:
     return lambda text: [parse(part) for part in text.split(",")]
 
 
-def parse_arguments():
+def parse_arguments() -> Namespace:
     parser = argument_parser(__doc__)
-    parser.add_argument("--rooms", type=os.path.abspath, help="the path of the example `rooms`, for the system `router`")
+    parser.add_argument(
+        "--rooms", type=os.path.abspath, help="the path of the example `rooms`, for the system `router`"
+    )
     for flag, parse, default, meaning in [
         ("--systems", list_of(system_name), ",".join(SYSTEMS), "the first two are modes of Swimring"),
         ("--nodes", list_of(number_in(3, 254)), "3,5", "cluster sizes for those two; the others have 3 nodes"),
@@ -230,22 +231,24 @@ def parse_arguments():
     return parser.parse_args()
 
 
-def main():
+def main() -> None:
     arguments = parse_arguments()
     names = arguments.systems
     if "router" in names and not (arguments.rooms and os.path.isfile(arguments.rooms)):
         print("skipping the router: build the example `rooms`, and pass its path with --rooms", file=sys.stderr)
         names = [name for name in names if name != "router"]
     require("ip", arguments.program, *(program for name in names for program in SYSTEMS[name].needs))
-    _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
+    raise_open_files_limit()
     isolate_process()
     print_row(COLUMNS)
     print_row(["---"] * len(COLUMNS))
     notes = []
     for name in names:
         notes += measure_system(name, arguments)
-    print(f"\n{arguments.rate} commands a second, of which half write. Counts are of the worst round of {arguments.rounds}.\n")
+    print(
+        f"\n{arguments.rate} commands a second, of which half write."
+        f" Counts are of the worst round of {arguments.rounds}.\n"
+    )
     print(*notes, sep="\n")
 
 

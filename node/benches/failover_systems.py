@@ -1,31 +1,37 @@
 """The systems of the failover benchmark: how each starts, when it is ready, and which of its servers fails."""
 
 import abc
-import asyncio
 import contextlib
 import random
 import re
 import subprocess
-import time
-from pathlib import Path
+from argparse import Namespace
+from collections.abc import Sequence
 
-from cluster import START_TIMEOUT, Servers
 from failover_clients import (
     PRIMARY_NAME,
-    REDIS_PORT,
     SENTINEL_PORT,
     EtcdClient,
-    Failed,
+    KeyClient,
     RedisClient,
     RoomsClient,
     SentinelClient,
 )
+from harness.bridge import BridgedHost
+from harness.cluster import Cluster
+from harness.etcd import Etcd
+from harness.hosts import Host
+from harness.nginx import Nginx
+from harness.processes import find, run
+from harness.redis_client import Client
+from harness.redis_servers import REDIS_PORT, Redis
+from harness.resp import as_array
+from harness.servers import Servers
 
 
-class System(Servers, abc.ABC):
-    """One server on each host, with the name of that host. Faults hit such a server, and spare its helpers."""
-
-    directory: Path
+class System(abc.ABC):
+    # Faults hit one of these, and spare the other servers on its host.
+    servers: Servers
     settings: str
     # The programs that have to be installed.
     needs: tuple[str, ...] = ()
@@ -33,100 +39,66 @@ class System(Servers, abc.ABC):
     # Whether --nodes applies. The other systems run on three hosts.
     is_resizable = False
 
-    def __init__(self, hosts, arguments):
-        super().__init__()
+    def __init__(self, hosts: list[BridgedHost], arguments: Namespace) -> None:
         self.hosts = hosts
         self.arguments = arguments
+        self.started = contextlib.ExitStack()
+
+    def run(self, servers: Servers) -> Servers:
+        """Runs the servers until the system is closed."""
+        return self.started.enter_context(servers.running())
+
+    def close(self) -> None:
+        self.started.close()
 
     @abc.abstractmethod
-    def version(self): ...
+    def version(self) -> str: ...
 
     @abc.abstractmethod
-    def server_command(self, host): ...
+    def start(self) -> None:
+        """Returns once each server knows the whole cluster."""
 
     @abc.abstractmethod
-    def client(self, host): ...
+    def client(self, host: Host) -> KeyClient: ...
 
-    @abc.abstractmethod
-    async def is_ready(self, host):
-        """Whether the server knows the whole cluster. It may raise `Failed` instead of returning false."""
-
-    async def choose_victim(self):
+    def choose_victim(self) -> BridgedHost:
         return random.choice(self.hosts)
 
-    def start(self):
-        for host in self.hosts:
-            self.start_server(host)
 
-    def start_server(self, host):
-        with host.entered():
-            self.spawn(host.name, self.server_command(host))
+class StandaloneNodes(Cluster):
+    def command(self, name: str) -> list[str]:
+        # The user's own variables would change the settings.
+        return ["env", "-i", *super().command(name)]
 
-    async def settle(self):
-        for host in self.hosts:
-            await self.wait_for(host)
-
-    async def wait_for(self, host):
-        deadline = time.monotonic() + START_TIMEOUT
-        while time.monotonic() < deadline:
-            for name, process in self.processes.items():
-                if process.poll() is not None:
-                    self.exit_with_log(name)
-            with contextlib.suppress(Failed, TimeoutError):
-                if await asyncio.wait_for(self.is_ready(host), 10):
-                    return
-            await asyncio.sleep(0.05)
-        self.exit_with_log(host.name)
-
-    def output_of(self, *command):
-        return subprocess.check_output(command, cwd=self.directory, stderr=subprocess.STDOUT, text=True).strip()
+    def settle(self) -> None:
+        for name in self.names:
+            self.check(name)
 
 
 class Swimring(System):
     settings = "default settings; Redis protocol; a random node fails"
     is_resizable = True
 
-    def version(self):
-        return self.output_of(self.arguments.program, "--version")
+    def version(self) -> str:
+        return run(self.arguments.program, "--version").strip()
 
-    def start(self):
-        program = self.arguments.program
-        self.output_of(program, "certs", "ca", "--cluster", "bench", "--out", "ca")
-        for host in self.hosts:
-            self.output_of(program, "certs", "issue", "--ca", "ca", "--name", host.name, "--out", host.name)
-        super().start()
+    def start(self) -> None:
+        self.servers = self.run(StandaloneNodes(self.arguments.program, self.hosts))
 
-    def with_variables(self, host, *command):
-        """Configures a standalone or an embedded node, and hides the user's own variables from it."""
-        variables = {
-            "IDENTITY": host.name,
-            "LISTEN": f"{host.address}:7946",
-            "SEED": ",".join(f"{seed.address}:7946" for seed in self.hosts),
-            "EXPECT": len(self.hosts),
-        }
-        return ["env", "-i", *(f"SWIMRING_{name}={value}" for name, value in variables.items()), *command]
-
-    def server_command(self, host):
-        options = ["--admin", f"./{host.name}.sock", "--redis", f"127.0.0.1:{REDIS_PORT}"]
-        return self.with_variables(host, self.arguments.program, "node", *options)
-
-    def client(self, host):
-        return RedisClient(host, REDIS_PORT)
-
-    async def is_ready(self, host):
-        command = [self.arguments.program, "check", "--admin", f"./{host.name}.sock"]
-        result = await asyncio.to_thread(subprocess.run, command, cwd=self.directory, capture_output=True)
-        return result.returncode == 0
+    def client(self, host: Host) -> KeyClient:
+        return RedisClient(host, self.servers.ports[host.name])
 
 
 class SwimringMajority(Swimring):
     settings = "`--majority --save DIR --save-sync`; Redis protocol; a random node fails"
 
-    def server_command(self, host):
-        return [*super().server_command(host), "--majority", "--save", f"{host.name}.saved", "--save-sync"]
+    def start(self) -> None:
+        options = ["--majority", "--save-sync"]
+        self.servers = self.run(StandaloneNodes(self.arguments.program, self.hosts, options, saves=True))
 
 
-class Etcd(System):
+class EtcdSystem(System):
+    servers: Etcd
     options = "--heartbeat-interval 100 --election-timeout 1000 --pre-vote"
     settings = (
         f"`{options}` (the default times); JSON gateway, linearizable reads; the leader fails."
@@ -134,100 +106,108 @@ class Etcd(System):
     )
     needs = ("etcd",)
 
-    def version(self):
-        return self.output_of("etcd", "--version").splitlines()[0]
+    def version(self) -> str:
+        return run("etcd", "--version").splitlines()[0]
 
-    def server_command(self, host):
-        members = ",".join(f"{peer.name}=http://{peer.address}:2380" for peer in self.hosts)
-        peer_url = f"http://{host.address}:2380"
-        client_url = "http://127.0.0.1:2379"
-        command = ["etcd", "--name", host.name, "--initial-cluster", members, *self.options.split()]
-        command += ["--listen-peer-urls", peer_url, "--initial-advertise-peer-urls", peer_url]
-        return [*command, "--listen-client-urls", client_url, "--advertise-client-urls", client_url]
+    def start(self) -> None:
+        self.servers = Etcd(self.hosts, self.options.split())
+        self.run(self.servers)
 
-    def client(self, host):
-        return EtcdClient(host, 2379)
+    def client(self, host: Host) -> KeyClient:
+        return EtcdClient(host, self.servers.ports[host.name])
 
-    async def is_ready(self, host):
-        with contextlib.closing(self.client(host)) as client:
-            await client.read("ready")
-        return True
-
-    async def choose_victim(self):
-        for host in self.hosts:
-            with contextlib.closing(self.client(host)) as client:
-                status = await client.call("maintenance/status")
-            if status.get("leader") == status["header"]["member_id"]:
-                return host
-        raise SystemExit("etcd has lost its leader before the fault; is the machine overloaded?")
+    def choose_victim(self) -> BridgedHost:
+        leader = self.servers.leader()
+        return next(host for host in self.hosts if host.name == leader)
 
 
-class Sentinel(System):
+class Sentinels(Servers):
+    """They monitor Redis on the same hosts, whose first is the primary."""
+
     # The silence after which Swimring removes a member.
     down_after_ms = 2_000
     # After a split vote, the Sentinels wait twice as long as this.
     failover_timeout_ms = 5_000
-    settings = (
-        f"two replicas, `appendonly yes`, a Sentinel on each host, quorum 2, `down-after-milliseconds {down_after_ms}`"
-        f" (default: 30000), `failover-timeout {failover_timeout_ms}` (default: 180000); the primary fails"
-    )
-    needs = ("redis-server", "redis-sentinel")
 
-    @property
-    def first_primary(self):
-        return self.hosts[0]
-
-    def version(self):
-        return self.output_of("redis-server", "--version").partition(" sha=")[0]
-
-    def start(self):
-        super().start()
-        for host in self.hosts:
-            self.start_sentinel(host)
-
-    def start_sentinel(self, host):
+    def prepare(self, name: str) -> None:
+        primary, *replicas = self.hosts.values()
         lines = [
             f"port {SENTINEL_PORT}",
             "protected-mode no",
-            f"sentinel monitor {PRIMARY_NAME} {self.first_primary.address} {REDIS_PORT} 2",
+            f"sentinel monitor {PRIMARY_NAME} {primary.address} {REDIS_PORT} 2",
             f"sentinel down-after-milliseconds {PRIMARY_NAME} {self.down_after_ms}",
             f"sentinel failover-timeout {PRIMARY_NAME} {self.failover_timeout_ms}",
             # Discovering the replicas would take up to 10 s.
-            *(f"sentinel known-replica {PRIMARY_NAME} {replica.address} {REDIS_PORT}" for replica in self.hosts[1:]),
+            *(f"sentinel known-replica {PRIMARY_NAME} {replica.address} {REDIS_PORT}" for replica in replicas),
         ]
-        config = self.directory / f"{host.name}-sentinel.conf"
-        config.write_text("\n".join(lines) + "\n")
-        with host.entered():
-            self.spawn(config.stem, ["redis-sentinel", config])
+        (self.directory / f"{name}.conf").write_text("\n".join(lines) + "\n")
 
-    def server_command(self, host):
-        command = ["redis-server", "--port", str(REDIS_PORT), "--protected-mode", "no", "--save", ""]
-        command += ["--dbfilename", f"{host.name}.rdb", "--repl-diskless-sync-delay", "0"]
+    def command(self, name: str) -> list[str]:
+        return ["redis-sentinel", f"{name}.conf"]
+
+    def wait_for_start(self, name: str) -> None:
+        self.ports[name] = SENTINEL_PORT
+        self.wait_until(name, self.knows_all_peers)
+
+    def knows_all_peers(self, name: str) -> bool:
+        with self.hosts[name].entered(), Client(self.ports[name]) as client:
+            peers = as_array(client.call("SENTINEL", "SENTINELS", PRIMARY_NAME))
+        return len(peers) == len(self.hosts) - 1
+
+
+class RedisWithSentinel(System):
+    settings = (
+        "two replicas, `appendonly yes`, a Sentinel on each host, quorum 2,"
+        f" `down-after-milliseconds {Sentinels.down_after_ms}` (default: 30000),"
+        f" `failover-timeout {Sentinels.failover_timeout_ms}` (default: 180000); the primary fails"
+    )
+    needs = ("redis-server", "redis-sentinel")
+
+    def version(self) -> str:
+        return run("redis-server", "--version").partition(" sha=")[0]
+
+    def start(self) -> None:
         # Without persistence, a primary that restarts quickly would erase its replicas.
-        command += ["--appendonly", "yes", "--appenddirname", f"{host.name}.saved"]
-        if host is not self.first_primary:
-            command += ["--replicaof", self.first_primary.address, str(REDIS_PORT)]
-        return command
+        self.servers = self.run(Redis(self.hosts, ["--protected-mode", "no"], saves=True))
+        self.run(Sentinels(self.hosts))
 
-    def client(self, host):
-        return SentinelClient(host, self.first_primary)
+    def client(self, host: Host) -> KeyClient:
+        return SentinelClient(host, primary=self.hosts[0])
 
-    async def is_ready(self, host):
-        with contextlib.closing(RedisClient(host, SENTINEL_PORT)) as sentinel:
-            peers = await sentinel.call("SENTINEL", "SENTINELS", PRIMARY_NAME)
-        with contextlib.closing(RedisClient(host, REDIS_PORT)) as server:
-            replication = await server.call("INFO", "replication")
-        return len(peers) == len(self.hosts) - 1 and "master_link_status:down" not in replication
-
-    async def choose_victim(self):
-        return self.first_primary
+    def choose_victim(self) -> BridgedHost:
+        return self.hosts[0]
 
 
-async def reaches_all_owners(system, host):
-    """Each owner of rooms names itself in its responses."""
-    with contextlib.closing(system.client(host)) as client:
-        owners = {await client.call("POST", f"ready{number}") for number in range(50)}
-    return len(owners) == len(system.hosts)
+def wait_for_all_owners(servers: Servers) -> None:
+    def reaches_all_owners(name: str) -> bool:
+        client = RoomsClient(servers.hosts[name], servers.ports[name])
+        return client.run_and_close(client.count_owners()) == len(servers.hosts)
+
+    for name in servers.names:
+        servers.wait_until(name, reaches_all_owners)
+
+
+class Rooms(Cluster):
+    """Instances of the example `rooms`, each with an embedded node."""
+
+    stdout = None
+
+    def __init__(self, program: str, hosts: Sequence[Host], example: str) -> None:
+        super().__init__(program, hosts)
+        self.example = example
+
+    def command(self, name: str) -> list[str]:
+        variables = [f"SWIMRING_{option.upper()}={value}" for option, value in self.membership_options(name).items()]
+        return ["env", "-i", *variables, self.example]
+
+    def wait_for_start(self, name: str) -> None:
+        url = r"http://127\.0\.0\.1:(\d+) "
+        log = self.log_path(name)
+        self.wait_until(name, lambda _name: re.search(url, log.read_text()) is not None)
+        self.ports[name] = int(find(url, log.read_text())[1])
+
+    def settle(self) -> None:
+        wait_for_all_owners(self)
 
 
 class Router(Swimring):
@@ -235,44 +215,23 @@ class Router(Swimring):
     stores_values = False
     is_resizable = False
 
-    def version(self):
+    def version(self) -> str:
         return f"the example `rooms`, assumed to be of {super().version()}"
 
-    def server_command(self, host):
-        return self.with_variables(host, self.arguments.rooms)
+    def start(self) -> None:
+        self.servers = self.run(Rooms(self.arguments.program, self.hosts, self.arguments.rooms))
 
-    def client(self, host):
-        printed = re.search(r"http://127\.0\.0\.1:(\d+) ", self.log_path(host.name).read_text())
-        if not printed:
-            raise Failed("the instance does not listen yet")
-        return RoomsClient(host, int(printed[1]))
-
-    async def is_ready(self, host):
-        return await reaches_all_owners(self, host)
+    def client(self, host: Host) -> KeyClient:
+        return RoomsClient(host, self.servers.ports[host.name])
 
 
-NGINX_CONFIG = """
-daemon off;
-master_process off;
-user root;
-pid {name}.pid;
-error_log stderr;
-events {{ worker_connections 16384; }}
-http {{
-    access_log off;
-    keepalive_requests 1000000;
-    client_body_temp_path temp;
-    proxy_temp_path temp;
-    fastcgi_temp_path temp;
-    uwsgi_temp_path temp;
-    scgi_temp_path temp;
-    {servers}
-}}
-"""
+# Each nginx is one process, so that a signal reaches all of it.
+NGINX_MAIN = "master_process off; user root; events { worker_connections 16384; }"
+NGINX_BACKEND = "server { listen $port; return 200 $name; }"
 NGINX_PROXY = """
 upstream rooms {{ {balancing} {backends} }}
 server {{
-    listen 127.0.0.1:8000;
+    listen 127.0.0.1:$port;
     location / {{
         proxy_pass http://rooms;
         proxy_http_version 1.1;
@@ -283,9 +242,10 @@ server {{
 """
 
 
-class Nginx(System):
-    """The backends are nginx too, and return a constant. Each nginx is one process, so that a signal reaches all of it."""
+class NginxSystem(System):
+    """The backends are nginx too, and return a constant."""
 
+    proxy_port = 8000
     balancing = "hash $uri consistent; keepalive 32;"
     # The silence after which Swimring removes a member.
     timeouts = "proxy_connect_timeout 2s; proxy_read_timeout 2s;"
@@ -293,39 +253,26 @@ class Nginx(System):
     needs = ("nginx",)
     stores_values = False
 
-    def version(self):
-        return self.output_of("nginx", "-v").removeprefix("nginx version: ")
+    def version(self) -> str:
+        output = subprocess.check_output(["nginx", "-v"], stderr=subprocess.STDOUT, text=True)
+        return output.strip().removeprefix("nginx version: ")
 
-    def start(self):
-        super().start()
-        backends = " ".join(f"server {host.address}:8080;" for host in self.hosts)
+    def start(self) -> None:
+        self.servers = self.run(Nginx(self.hosts, NGINX_MAIN, NGINX_BACKEND))
+        backends = " ".join(f"server {host.address}:{self.servers.ports[host.name]};" for host in self.hosts)
         proxy = NGINX_PROXY.format(balancing=self.balancing, backends=backends, timeouts=self.timeouts)
-        for host in self.hosts:
-            name = f"{host.name}-proxy"
-            with host.entered():
-                self.spawn(name, self.configure(name, proxy))
+        proxies = self.run(Nginx(self.hosts, NGINX_MAIN, proxy, self.proxy_port))
+        wait_for_all_owners(proxies)
 
-    def configure(self, name, servers):
-        """Writes a configuration, and returns the command that runs it."""
-        config = self.directory / f"{name}.conf"
-        config.write_text(NGINX_CONFIG.format(name=name, servers=servers))
-        return ["nginx", "-e", "stderr", "-p", self.directory, "-c", config]
-
-    def server_command(self, host):
-        return self.configure(host.name, f"server {{ listen {host.address}:8080; return 200 {host.name}; }}")
-
-    def client(self, host):
-        return RoomsClient(host, 8000)
-
-    async def is_ready(self, host):
-        return await reaches_all_owners(self, host)
+    def client(self, host: Host) -> KeyClient:
+        return RoomsClient(host, self.proxy_port)
 
 
 SYSTEMS: dict[str, type[System]] = {
     "default": Swimring,
     "majority": SwimringMajority,
-    "etcd": Etcd,
-    "sentinel": Sentinel,
+    "etcd": EtcdSystem,
+    "sentinel": RedisWithSentinel,
     "router": Router,
-    "nginx": Nginx,
+    "nginx": NginxSystem,
 }

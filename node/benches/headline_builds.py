@@ -26,19 +26,19 @@ class Build(NamedTuple):
     path: Path
 
 
-def releases():
+def releases() -> dict[str, str]:
     """Returns the commit of each release, the latest first."""
     changelog = (ROOT / "CHANGELOG.md").read_text()
     return dict(re.findall(r"^## ([\d.]+) \(commit `(\w+)`\)$", changelog, re.MULTILINE))
 
 
-def build_current(program):
+def build_current(program: str) -> Build:
     build = Build(CURRENT, TARGET / "headline" / CURRENT / program)
     compile_program(ROOT, program, build.path)
     return build
 
 
-def build_release(number, program):
+def build_release(number: str, program: str) -> Build:
     """A release never changes, so it is built only once."""
     directory = TARGET / "headline" / number
     build = Build(number, directory / program)
@@ -48,7 +48,7 @@ def build_release(number, program):
     return build
 
 
-def extract(commit, directory):
+def extract(commit: str, directory: Path) -> None:
     archive = subprocess.run(["git", "archive", commit], cwd=ROOT, stdout=subprocess.PIPE, check=False)
     if archive.returncode != 0:
         sys.exit(f"this clone lacks the commit {commit}: run `git fetch --unshallow`, or pass `--against none`")
@@ -56,7 +56,7 @@ def extract(commit, directory):
     subprocess.run(["tar", "--extract"], cwd=directory, input=archive.stdout, check=True)
 
 
-def compile_program(source, program, destination):
+def compile_program(source: Path, program: str, destination: Path) -> None:
     command = ["cargo", "build", "--release", "--locked", "--target-dir", str(TARGET), *CARGO_ARGUMENTS[program]]
     command += ["--message-format", "json-render-diagnostics"]
     cargo = subprocess.run(command, cwd=source, stdout=subprocess.PIPE, check=False)

@@ -7,7 +7,8 @@ import re
 import signal
 import subprocess
 import sys
-from collections.abc import Callable
+import tempfile
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from statistics import median
 from typing import NamedTuple
@@ -16,9 +17,13 @@ import front
 import majority
 import rebalancing
 import redis
-from cluster import Redis
-from headline_builds import CURRENT
-from redis_client import Load
+from harness.cluster import Cluster
+from harness.etcd import Etcd
+from harness.hosts import on_loopback
+from harness.redis_benchmark import Load
+from harness.redis_servers import Redis
+from harness.servers import Servers
+from headline_builds import CURRENT, Build
 
 HERE = Path(__file__).parent
 PEER = "peer"
@@ -38,14 +43,21 @@ class Sample(NamedTuple):
     value: float
 
 
-def output_of(*command):
+def output_of(*command: str | Path) -> str:
     """Runs another benchmark, and passes its full report on to standard error."""
-    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, start_new_session=True) as process:
+    # The Rust benchmarks do not remove their files after a signal.
+    with tempfile.TemporaryDirectory(prefix="swimring-bench-") as directory:
+        # If root starts nginx, its workers run as another user.
+        os.chmod(directory, 0o755)
+        environment = os.environ | {"TMPDIR": directory}
+        process = subprocess.Popen(command, env=environment, stdout=subprocess.PIPE, text=True, start_new_session=True)
         try:
             output, _ = process.communicate()
         finally:
+            # After a complete run, no process is left in the group.
             with contextlib.suppress(ProcessLookupError):
                 os.killpg(process.pid, signal.SIGTERM)
+            process.wait()
     print(output, file=sys.stderr)
     if process.returncode != 0:
         sys.exit(f"`{' '.join(map(str, command))}` failed")
@@ -60,7 +72,7 @@ ROUTER_ROWS = {
 }
 
 
-def measure_router(builds):
+def measure_router(builds: list[Build]) -> Iterator[Sample]:
     for build in builds:
         report = output_of(build.path)
         for row, figure in ROUTER_ROWS.items():
@@ -70,7 +82,7 @@ def measure_router(builds):
                 yield Sample(figure, PEER, float(theirs))
 
 
-def measure_calls(builds):
+def measure_calls(builds: list[Build]) -> Iterator[Sample]:
     options = ["--bench", "--json", "--rounds", "1", "--only", "swimring", "--only", "tonic"]
     for build in builds:
         report = output_of(build.path, *options, "--in-flight", "1", "--in-flight", "64")
@@ -95,14 +107,14 @@ FAILOVER_MODES = [
 FAULTS = {"kill": "process killed", "vanish": "host vanishes"}
 
 
-def longest_wait(program, system, fault):
+def longest_wait(program: Path, system: str, fault: str) -> float:
     options = ["--systems", system, "--faults", fault, "--nodes", "3", "--rounds", "1"]
     report = output_of(HERE / "failover.py", program, *options)
     [seconds] = re.findall(rf"\| {fault} +\| ([\d.]+) s", report)
     return float(seconds)
 
 
-def measure_failover(builds):
+def measure_failover(builds: list[Build]) -> Iterator[Sample]:
     for mode in FAILOVER_MODES:
         for fault, event in FAULTS.items():
             figure = Figure(f"{mode.title}, {event}: longest wait, s", mode.peer, is_cost=True)
@@ -111,7 +123,7 @@ def measure_failover(builds):
             yield Sample(figure, PEER, longest_wait(builds[0].path, mode.system_of_peer, fault))
 
 
-def measure_rebalancing(builds):
+def measure_rebalancing(builds: list[Build]) -> Iterator[Sample]:
     options = ["--modes", "sync", "--only", "restart", "join", "leave", "--link", str(LINK_MB_PER_SECOND)]
     for build in builds:
         report = output_of("unshare", "--net", "--map-root-user", HERE / "rebalancing.py", build.path, *options)
@@ -127,19 +139,27 @@ def measure_rebalancing(builds):
 
 
 @contextlib.contextmanager
-def clusters_beside(peer, builds, options, saves=False):
-    """Runs three nodes of each build, and the servers of the peer."""
+def clusters_beside(
+    peer: Servers, builds: list[Build], cluster_of: Callable[[str], Cluster]
+) -> Iterator[dict[str, Servers]]:
+    """Runs a cluster of each build, and the servers of the peer."""
+    contenders: dict[str, Servers] = {build.name: cluster_of(str(build.path)) for build in builds}
+    contenders[PEER] = peer
     with contextlib.ExitStack() as stack:
-        clusters = {build.name: stack.enter_context(majority.running(build.path, options, saves)) for build in builds}
-        stack.enter_context(peer).start()
-        yield clusters | {PEER: peer}
+        for servers in contenders.values():
+            stack.enter_context(servers.running())
+        yield contenders
+
+
+def default_cluster(program: str) -> Cluster:
+    return Cluster(program, on_loopback(["a", "b", "c"]))
 
 
 REDIS_CASES = {"set": "`SET`", "get": "`GET`", "set-16": "Pipelined `SET`", "get-16": "Pipelined `GET`"}
 
 
-def measure_redis(builds):
-    with clusters_beside(Redis(["a", "b"]), builds, options=[]) as contenders:
+def measure_redis(builds: list[Build]) -> Iterator[Sample]:
+    with clusters_beside(Redis(on_loopback(["a", "b"])), builds, default_cluster) as contenders:
         for case, title in REDIS_CASES.items():
             for name, servers in contenders.items():
                 result = redis.measure(redis.CASES[case], servers)
@@ -147,35 +167,33 @@ def measure_redis(builds):
                 yield Sample(Figure(f"{title}, CPU µs", "Redis", is_cost=True), name, result.cpu_us)
 
 
-def measure_etcd(builds):
-    with clusters_beside(majority.Etcd(), builds, ["--majority", "--save-sync"], saves=True) as contenders:
+def measure_etcd(builds: list[Build]) -> Iterator[Sample]:
+    with clusters_beside(Etcd(on_loopback(["a", "b", "c"])), builds, majority.durable_cluster) as contenders:
         for command, title in {"set": "Durable writes/s", "get": "Linearizable reads/s"}.items():
             for name, servers in contenders.items():
-                yield Sample(Figure(title, "etcd"), name, servers.rate(Load(command, requests=30_000)))
+                yield Sample(Figure(title, "etcd"), name, majority.rate_of(servers, Load(command, requests=30_000)))
 
 
-def request_rate(port):
+def request_rate(port: int) -> float:
     route = front.Route(port, processes=[])
     front.run_wrk(route, seconds=1)  # Warms up.
     return front.run_wrk(route, seconds=2).per_second
 
 
-def measure_front_door(builds):
+def measure_front_door(builds: list[Build]) -> Iterator[Sample]:
     figures = {"near": Figure("One node, requests/s", "nginx"), "hop": Figure("Two nodes, requests/s", "nginx")}
-    with front.WebServers() as web:
-        web.start_nginx("nginx", "direct", workers=1, server_config=front.NGINX_APP)
-        web.start_nginx("nginx", "nginx", workers="auto", server_config=front.NGINX_PROXY)
+    with front.nginx_app().running() as app, front.nginx_proxy(app.ports["direct"]).running() as proxy:
         for build in builds:
-            with front.two_nodes(build.path, web.ports["direct"]) as cluster:
+            with front.TwoNodes(str(build.path), app.ports["direct"]).running() as cluster:
                 for node, figure in figures.items():
                     yield Sample(figure, build.name, request_rate(cluster.ports[node]))
-        of_nginx = request_rate(web.ports["nginx"])
+        of_nginx = request_rate(proxy.ports["nginx"])
         for figure in figures.values():
             yield Sample(figure, PEER, of_nginx)
 
 
 class Part(NamedTuple):
-    measure: Callable
+    measure: Callable[[list[Build]], Iterator[Sample]]
     rounds: int
     needs: list[str]
     program: str = "swimring"
@@ -187,6 +205,6 @@ PARTS = {
     "failover": Part(measure_failover, rounds=3, needs=["ip", "redis-server", "redis-sentinel", "etcd"]),
     "rebalancing": Part(measure_rebalancing, rounds=1, needs=["unshare", "ip", "tc", "nft"]),
     "redis": Part(measure_redis, rounds=5, needs=["redis-server", "redis-benchmark"]),
-    "etcd": Part(measure_etcd, rounds=5, needs=["etcd", "etcdctl", "h2load", "redis-benchmark"]),
+    "etcd": Part(measure_etcd, rounds=5, needs=["etcd", "h2load", "redis-benchmark"]),
     "front": Part(measure_front_door, rounds=5, needs=["nginx", "wrk"]),
 }

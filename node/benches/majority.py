@@ -8,205 +8,157 @@ switches  lost writes when the rule is turned on and off, and in an upgrade from
 """
 
 import contextlib
-import itertools
-import json
-import re
 import resource
 import signal
-import statistics
-import subprocess
-import sys
-import threading
 import time
+from argparse import Namespace
+from collections.abc import Iterator
+from functools import partial
+from typing import NamedTuple
 
-from cluster import Cluster, Servers, argument_parser, cpu_seconds, free_port, require, run_benchmark
-from redis_client import Client, ErrorReply, Load
+from harness.cluster import Cluster
+from harness.etcd import Etcd
+from harness.hosts import on_loopback
+from harness.load import Tally, repeating
+from harness.redis_benchmark import Load
+from harness.redis_client import Client
+from harness.resp import ErrorReply
+from harness.script import argument_parser, require, run_benchmark
+from harness.servers import Servers
 
 THREE = ["a", "b", "c"]
 MAJORITY = ["--majority"]
-GOSSIP_PORTS = itertools.count(21_000)
+JOINERS = ["d", "e", "f", "g", "h", "i", "j"]
 ROUNDS = 5
 WRITERS = 12
 KEYS_OF_WRITER = 50
 
 
-class Etcd(Servers):
-    """Three members with their default settings. h2load calls the leader over gRPC, with one key."""
-
-    def start(self):
-        require("etcd", "etcdctl", "h2load")
-        self.ports = {name: free_port() for name in THREE}
-        peers = {name: f"http://127.0.0.1:{free_port()}" for name in THREE}
-        for name, peer in peers.items():
-            client = f"http://127.0.0.1:{self.ports[name]}"
-            command = ["etcd", "--name", name, "--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer]
-            command += ["--listen-client-urls", client, "--advertise-client-urls", client]
-            self.spawn(name, [*command, "--initial-cluster", ",".join(map("=".join, peers.items()))])
-        for name in THREE:
-            self.wait_until(name, lambda port: self.status(port).get("leader"))
-
-    def status(self, port):
-        command = ["etcdctl", "--endpoints", f"127.0.0.1:{port}", "endpoint", "status", "-w", "json"]
-        result = subprocess.run(command, capture_output=True)
-        return json.loads(result.stdout)[0]["Status"] if result.returncode == 0 else {}
-
-    def rate(self, load):
-        statuses = {port: self.status(port) for port in self.ports.values()}
-        [port] = [port for port, status in statuses.items() if status["leader"] == status["header"]["member_id"]]
-        writes = load.command == "set"
-        # In protobuf: field 1 is the key, and field 2 a value of 128 bytes. A range is linearizable by default.
-        message = b"\x0a\x03key" + (b"\x12\x80\x01" + b"x" * 128 if writes else b"")
-        body = self.directory / "request"
-        body.write_bytes(len(message).to_bytes(5, "big") + message)
-        command = ["h2load", "-n", str(load.requests), "-c", str(load.clients), "-d", body]
-        command += ["-H", "content-type: application/grpc", "-H", "te: trailers"]
-        command += [f"http://127.0.0.1:{port}/etcdserverpb.KV/{'Put' if writes else 'Range'}"]
-        output = subprocess.run(command, capture_output=True, text=True, check=True).stdout
-        revisions = self.status(port)["header"]["revision"] - statuses[port]["header"]["revision"]
-        received = int(re.search(r"\((\d+)\) data", output)[1])
-        if revisions != writes * load.requests or not writes and received < load.value_bytes * load.requests:
-            sys.exit(f"etcd has not served all requests:\n{output}")
-        return float(re.search(r"([\d.]+) req/s", output)[1])
+def durable_cluster(program: str) -> Cluster:
+    return Cluster(program, on_loopback(THREE), [*MAJORITY, "--save-sync"], saves=True)
 
 
-class Nodes(Cluster):
-    def rate(self, load):
-        return load.run(self.ports["a"]).per_second
-
-    def restart(self, name, stop_signal=signal.SIGTERM):
-        self.stop(stop_signal, [name])
-        self.start([name])
-        self.settle()
-
-    def settle(self):
-        self.run("check", "--wait", "180", "--admin", f"./{min(self.processes)}.sock")
-
-    def node_command(self, name):
-        """A node that is not among the first names is no seed of theirs."""
-        if name in self.names:
-            return super().node_command(name)
-        self.gossip_addresses[name] = "127.0.0.1:0"
-        command = [str(word).removesuffix(",127.0.0.1:0") for word in super().node_command(name)]
-        del self.gossip_addresses[name]
-        return command
-
-    def summary(self):
-        command = [self.program, "status", "--admin", "./a.sock"]
-        return subprocess.run(command, cwd=self.directory, capture_output=True, text=True).stdout.splitlines()[0]
+def rate_of(servers: Servers, load: Load) -> float:
+    if isinstance(servers, Etcd):
+        return servers.rate(load)
+    return load.run(servers.ports["a"]).per_second
 
 
-@contextlib.contextmanager
-def running(program, options, saves=False, names=THREE):
-    with Nodes(program, names, options=options, saves=saves) as nodes:
-        # Below the ports that the system hands out, so that no node takes that of one which starts later.
-        nodes.gossip_addresses = {name: f"127.0.0.1:{next(GOSSIP_PORTS)}" for name in names}
-        nodes.start()
-        nodes.settle()
-        yield nodes
-
-
-def clients_cpu_seconds():
+def clients_cpu_seconds() -> float:
     usage = resource.getrusage(resource.RUSAGE_CHILDREN)
     return usage.ru_utime + usage.ru_stime
 
 
-def compare(ours, theirs, peer, requests):
+class Sample(NamedTuple):
+    per_second: float
+    # Of the CPU time that clients and servers used together.
+    clients_share: float
+
+
+def measure(servers: Servers, load: Load) -> Sample:
+    clients_before = clients_cpu_seconds()
+    servers_before = servers.cpu_seconds()
+    per_second = rate_of(servers, load)
+    of_clients = clients_cpu_seconds() - clients_before
+    of_servers = servers.cpu_seconds() - servers_before
+    return Sample(per_second, clients_share=of_clients / (of_clients + of_servers))
+
+
+def median_by_rate(samples: list[Sample]) -> Sample:
+    by_rate = sorted(samples, key=lambda sample: sample.per_second)
+    return by_rate[(len(samples) - 1) // 2]
+
+
+def compare(nodes: Cluster, peer: Servers, peer_name: str, requests: int) -> None:
     for command in ["set", "get"]:
-        rounds = {ours: [], theirs: []}
-        for _, servers in itertools.product(range(ROUNDS), rounds):
-            clients_before = clients_cpu_seconds()
-            servers_before = cpu_seconds(servers.processes.values())
-            rate = servers.rate(Load(command, requests))
-            of_clients = clients_cpu_seconds() - clients_before
-            of_servers = cpu_seconds(servers.processes.values()) - servers_before
-            rounds[servers].append((rate, of_clients / (of_clients + of_servers)))
-        [(rate, share), (their_rate, their_share)] = map(statistics.median_low, rounds.values())
+        load = Load(command, requests)
+        our_samples = []
+        their_samples = []
+        for _ in range(ROUNDS):
+            our_samples.append(measure(nodes, load))
+            their_samples.append(measure(peer, load))
+        ours = median_by_rate(our_samples)
+        theirs = median_by_rate(their_samples)
+        ratio = ours.per_second / theirs.per_second
         print(
-            f"{command}: {rate:.0f}/s, {peer} {their_rate:.0f}/s, ratio {rate / their_rate:.2f};"
-            f" the clients took {share:.0%} and {their_share:.0%} of the CPU time"
+            f"{command}: {ours.per_second:.0f}/s, {peer_name} {theirs.per_second:.0f}/s, ratio {ratio:.2f};"
+            f" the clients took {ours.clients_share:.0%} and {theirs.clients_share:.0%} of the CPU time"
         )
 
 
-def rates(arguments):
-    with running(arguments.program, MAJORITY) as ours, running(arguments.program, []) as default:
-        compare(ours, default, "default mode", 150_000)
-    with running(arguments.program, [*MAJORITY, "--save-sync"], saves=True) as ours, Etcd() as etcd:
-        etcd.start()
-        compare(ours, etcd, "etcd", 30_000)
+def rates(arguments: Namespace) -> None:
+    majority = Cluster(arguments.program, on_loopback(THREE), MAJORITY)
+    default = Cluster(arguments.program, on_loopback(THREE))
+    with majority.running(), default.running():
+        compare(majority, default, "default mode", 150_000)
+    durable = durable_cluster(arguments.program)
+    etcd = Etcd(on_loopback(THREE))
+    with durable.running(), etcd.running():
+        compare(durable, etcd, "etcd", 30_000)
 
 
 class Writers:
     """Increments counters at one node. A count that does not rise shows a lost write."""
 
-    def __init__(self, nodes):
+    def __init__(self, nodes: Cluster) -> None:
         self.nodes = nodes
-        self.counts = {}
-        self.waits = []
-        self.errors = []
-        self.lost = []
+        self.counts: dict[str, int] = {}
+        self.tally = Tally()
+        self.lost: list[str] = []
 
     @contextlib.contextmanager
-    def beside(self, *disturbed):
+    def beside(self, disturbed: str | None = None) -> Iterator[None]:
         """Writes during the block, and to all counters after it."""
-        port = self.nodes.ports[min(set(THREE) - set(disturbed))]
-        done = threading.Event()
-        threads = [threading.Thread(target=self.write, args=(port, number, done)) for number in range(WRITERS)]
-        for thread in threads:
-            thread.start()
-        try:
+        entry = next(name for name in THREE if name != disturbed)
+        steps = [partial(self.increment_all, writer) for writer in range(WRITERS)]
+        with repeating(self.nodes.ports[entry], steps, pause=0, once_more=True):
             time.sleep(0.5)
             yield
-        finally:
-            done.set()
-            for thread in threads:
-                thread.join()
 
-    def write(self, port, writer, done):
-        with Client(port) as client:
-            is_last = False
-            while not is_last:
-                is_last = done.is_set()
-                for number in range(KEYS_OF_WRITER):
-                    self.increment(client, f"{writer}.{number}")
-                    time.sleep(0.005)
+    def increment_all(self, writer: int, client: Client) -> None:
+        for number in range(KEYS_OF_WRITER):
+            self.increment(client, f"{writer}.{number}")
+            time.sleep(0.005)
 
-    def increment(self, client, key):
-        began = time.monotonic()
-        [reply] = client.pipeline([("HINCRBY", key, "count", 1)])
-        self.waits.append(time.monotonic() - began)
+    def increment(self, client: Client, key: str) -> None:
+        reply = self.tally.call(client, "HINCRBY", key, "count", 1)
         if isinstance(reply, ErrorReply):
-            self.errors.append(str(reply))
             return
-        if int(reply) <= self.counts.get(key, 0):
+        count = int(str(reply))
+        if count <= self.counts.get(key, 0):
             self.lost.append(key)
-        self.counts[key] = int(reply)
+        self.counts[key] = count
 
-    def report(self, what):
-        example = f" (such as: {self.errors[0]})" if self.errors else ""
+    def report(self, title: str) -> None:
+        """Prints the figures since the last report."""
+        errors = self.tally.errors
+        example = f" (such as: {errors[0]})" if errors else ""
         print(
-            f"{what}: {len(self.waits)} writes, {len(self.lost)} lost, {len(self.errors)} failed{example},"
-            f" longest wait {max(self.waits):.2f} s"
+            f"{title}: {len(self.tally.waits)} writes, {len(self.lost)} lost, {len(errors)} failed{example},"
+            f" longest wait {self.tally.longest_wait:.2f} s"
         )
-        for records in (self.waits, self.errors, self.lost):
-            records.clear()
+        self.tally = Tally()
+        self.lost.clear()
 
 
-def roll(nodes, writers, crashing=None):
+def roll(nodes: Cluster, writers: Writers, crashing: str | None = None) -> None:
     for name in THREE:
         with writers.beside(name):
             nodes.restart(name, signal.SIGKILL if name == crashing else signal.SIGTERM)
 
 
-def changes(arguments):
-    with running(arguments.program, [*MAJORITY, "--save-sync"], saves=True) as nodes:
-        nodes.rate(Load("set", 100_000))
+def changes(arguments: Namespace) -> None:
+    with durable_cluster(arguments.program).running() as nodes:
+        Load("set", 100_000).run(nodes.ports["a"])
         writers = Writers(nodes)
         roll(nodes, writers)
         writers.report("rolling restart")
+        for host in on_loopback(JOINERS):
+            nodes.add_host(host)
         with writers.beside():
-            nodes.start(list("defghij"))
-            nodes.run("check", "--wait", "60", "--admin", "./j.sock")
-            nodes.stop(signal.SIGTERM, list("defghij"))
+            nodes.start(JOINERS)
+            nodes.check(JOINERS[-1])
+            nodes.stop(signal.SIGTERM, JOINERS)
             nodes.settle()
         writers.report("from 3 to 10 nodes and back")
         for name in THREE:
@@ -217,36 +169,55 @@ def changes(arguments):
             nodes.settle()
 
 
-def large(arguments):
+def large(arguments: Namespace) -> None:
+    names = ["a", *(f"n{number}" for number in range(47))]
     for options in ([], MAJORITY):
         began = time.monotonic()
-        with running(arguments.program, options, names=["a", *(f"n{number}" for number in range(47))]) as nodes:
+        with Cluster(arguments.program, on_loopback(names), options).running() as nodes:
             started_in = time.monotonic() - began
-            nodes.rate(Load("set", 20_000))
+            Load("set", 20_000).run(nodes.ports["a"])
             began = time.monotonic()
             nodes.restart("n7")
             restarted_in = time.monotonic() - began
             print(f"{' '.join(options) or 'default mode'}: start {started_in:.1f} s, restart {restarted_in:.1f} s")
 
 
-def switches(arguments):
-    setups = {"the default mode": (arguments.program, [])}
+class Setup(NamedTuple):
+    program: str
+    options: list[str]
+
+
+def status_line(nodes: Cluster) -> str:
+    # With 1, it reports a problem of the cluster.
+    status = nodes.ask("a", "status", exit_codes=[0, 1])
+    return status.splitlines()[0]
+
+
+def switch(nodes: Cluster, writers: Writers, setup: Setup, crashing: str | None, title: str) -> None:
+    nodes.program = setup.program
+    nodes.options = setup.options
+    roll(nodes, writers, crashing)
+    # The voters turn epochs on with their next poll.
+    with writers.beside():
+        time.sleep(4)
+    writers.report(f"{title} with a crash" if crashing else title)
+    print(f"  {status_line(nodes)}")
+
+
+def switches(arguments: Namespace) -> None:
+    target = Setup(arguments.program, MAJORITY)
+    origins = {"the default mode": Setup(arguments.program, [])}
     if arguments.earlier:
-        setups["the earlier release"] = (arguments.earlier, MAJORITY)
-    for name, setup in setups.items():
-        with running(*setup, saves=True) as nodes:
+        origins["the earlier release"] = Setup(arguments.earlier, MAJORITY)
+    for name, origin in origins.items():
+        with Cluster(origin.program, on_loopback(THREE), origin.options, saves=True).running() as nodes:
             writers = Writers(nodes)
-            for crashing, direction in itertools.product([None, "b"], ["from", "back to"]):
-                nodes.program, nodes.options = (arguments.program, MAJORITY) if direction == "from" else setup
-                roll(nodes, writers, crashing)
-                # The voters turn epochs on with their next poll.
-                with writers.beside():
-                    time.sleep(4)
-                writers.report(f"{direction} {name}{' with a crash' if crashing else ''}")
-                print(f"  {nodes.summary()}")
+            for crashing in [None, "b"]:
+                switch(nodes, writers, target, crashing, f"from {name}")
+                switch(nodes, writers, origin, crashing, f"back to {name}")
 
 
-def main():
+def main() -> None:
     parts = {part.__name__: part for part in (rates, changes, large, switches)}
     parser = argument_parser(__doc__)
     parser.add_argument("--only", choices=parts)

@@ -15,21 +15,36 @@ a started node until the cluster had settled, and "held" is its data then. Traff
 import collections
 import contextlib
 import json
-import os
 import random
-import resource
 import selectors
 import signal
 import socket
-import subprocess
-import sys
 import threading
 import time
+from argparse import Namespace
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
+from typing import NamedTuple
 
-from cluster import Cluster, argument_parser, require, run_benchmark
-from redis_client import Client, encode
+from harness.cluster import Cluster
+from harness.hosts import Host, claim_network
+from harness.load import in_threads
+from harness.processes import run_line
+from harness.redis_client import Client, batches
+from harness.resp import encode
+from harness.script import (
+    argument_parser,
+    raise_open_files_limit,
+    require,
+    run_benchmark,
+)
+from harness.usage import (
+    MIB,
+    ProcessEnded,
+    peak_resident_mib,
+    reset_peak_resident,
+    written_bytes,
+)
 
 MB = 1_000_000
 MODES = {"sync": ["--majority", "--save-sync"], "default": []}
@@ -49,149 +64,148 @@ REPLY_TIMEOUT = 30
 COLUMNS = ["mode", "change", "seconds", "commands", "failed", "longest s"]
 COLUMNS += ["sent MB", "written MB", "peak MB", "received MB", "held MB"]
 
+# The cells of a row, by their columns.
+Figures = dict[str, float | str]
 
-def output_of(command):
-    return subprocess.run(command.split(), check=True, stdout=subprocess.PIPE, text=True).stdout
 
-
-def prepare_network():
+def prepare_network() -> None:
     """Counts the UDP bytes that reach each node. Clients use TCP."""
-    if output_of("ip link show up"):
-        sys.exit("this benchmark changes its network: run it with `unshare --net --map-root-user`")
-    output_of("ip link set lo up")
-    output_of("nft add table ip bench")
-    output_of("nft add chain ip bench input { type filter hook input priority 0 ; }")
+    claim_network()
+    run_line("nft add table ip bench")
+    run_line("nft add chain ip bench input { type filter hook input priority 0 ; }")
     for name, address in ADDRESSES.items():
-        output_of(f"nft add counter ip bench to_{name}")
-        output_of(f"nft add rule ip bench input ip daddr {address} ip protocol udp counter name to_{name}")
+        run_line(f"nft add counter ip bench to_{name}")
+        run_line(f"nft add rule ip bench input ip daddr {address} ip protocol udp counter name to_{name}")
 
 
-def received_bytes(name):
-    words = output_of(f"nft list counter ip bench to_{name}").split()
+def received_bytes(name: str) -> int:
+    words = run_line(f"nft list counter ip bench to_{name}").split()
     return int(words[words.index("bytes") + 1])
 
 
-def sent_bytes():
+def sent_bytes() -> int:
     return sum(received_bytes(name) for name in ADDRESSES)
 
 
 @contextlib.contextmanager
-def limited_links(mb_per_second):
+def limited_links(mb_per_second: float) -> Iterator[None]:
     """Limits what each node sends to the others. A link queues 20 ms, and at least three of the largest packets."""
     rate = int(mb_per_second * MB)
-    output_of("tc qdisc add dev lo root handle 1: htb")
+    run_line("tc qdisc add dev lo root handle 1: htb")
     for number, address in enumerate(ADDRESSES.values(), 1):
         link = f"1:{number}"
-        output_of(f"tc class add dev lo parent 1: classid {link} htb rate {rate}bps burst 256k cburst 256k quantum 65536")
-        output_of(f"tc qdisc add dev lo parent {link} bfifo limit {max(rate // 50, 3 * 65_536)}")
+        run_line(
+            f"tc class add dev lo parent 1: classid {link} htb rate {rate}bps burst 256k cburst 256k quantum 65536"
+        )
+        run_line(f"tc qdisc add dev lo parent {link} bfifo limit {max(rate // 50, 3 * 65_536)}")
         from_node = f"match ip src {address} match ip protocol {socket.IPPROTO_UDP:d} 0xff"
-        output_of(f"tc filter add dev lo parent 1: protocol ip u32 {from_node} flowid {link}")
+        run_line(f"tc filter add dev lo parent 1: protocol ip u32 {from_node} flowid {link}")
     try:
         yield
     finally:
-        output_of("tc qdisc del dev lo root")
-
-
-def process_figure(pid, file, field):
-    """Returns a number from /proc. A process that has just ended has no figures about memory, and gives 0."""
-    for line in Path(f"/proc/{pid}/{file}").read_text().splitlines():
-        if line.startswith(f"{field}:"):
-            return int(line.split()[1])
-    return 0
+        run_line("tc qdisc del dev lo root")
 
 
 class MeteredCluster(Cluster):
     """Nodes with an address each, whose use of disks and memory also counts after they have ended."""
 
-    def __init__(self, program, options):
-        super().__init__(program, [name for name in ADDRESSES if name != JOINER], options=options, saves=True)
+    def __init__(self, program: str, options: list[str]) -> None:
+        hosts = [Host(name, address) for name, address in ADDRESSES.items() if name != JOINER]
+        super().__init__(program, hosts, options, saves=True)
+        self.add_host(Host(JOINER, ADDRESSES[JOINER]))
         self.peak_of_ended = 0
 
-    def node_command(self, name):
-        command = [self.program, "node", "--identity", name, "--admin", f"./{name}.sock", "--log-format", "json"]
-        command += ["--listen", f"{ADDRESSES[name]}:7946", "--redis", "127.0.0.1:0"]
-        command += ["--seed", ",".join(f"{ADDRESSES[seed]}:7946" for seed in self.names)]
-        return [*command, "--expect", str(len(self.names)), "--save", self.saved_directory(name), *self.options]
-
-    def settle(self):
+    def settle(self) -> None:
         # The newest node is asked first, because the others may not know of it yet.
         for name in reversed(self.processes):
-            self.run("check", "--wait", "900", "--admin", f"./{name}.sock")
+            self.check(name, seconds=900)
 
-    def end(self, name, stop_signal):
+    def end(self, name: str, stop_signal: signal.Signals) -> None:
         process = self.processes[name]
         self.peak_of_ended = self.peak_bytes()
         process.send_signal(stop_signal)
         while process.poll() is None:
-            self.peak_of_ended = self.peak_bytes()
+            # The node may end between the poll and this reading. Then the previous reading counts.
+            with contextlib.suppress(ProcessEnded):
+                self.peak_of_ended = self.peak_bytes()
             time.sleep(0.05)
         if stop_signal == signal.SIGTERM and process.returncode != 0:
-            sys.exit(f"{name} did not stop gracefully. Its log:\n{self.log_path(name).read_text()}")
+            self.exit_with_log(name, "did not stop gracefully")
         self.stop(stop_signal, [name])
 
-    def start_and_settle(self, name):
+    def start_and_settle(self, name: str) -> Figures:
         """Returns the figures of that node."""
         before = received_bytes(name)
         self.start([name])
         self.settle()
         received = received_bytes(name) - before
-        command = [self.program, "data", "--json", "--admin", f"./{name}.sock"]
-        data = subprocess.check_output(command, cwd=self.directory)
-        return {"received MB": received / MB, "held MB": json.loads(data)["bytes"] / MB}
+        data = json.loads(self.ask(name, "data", "--json"))
+        return {"received MB": received / MB, "held MB": data["bytes"] / MB}
 
-    def pids(self):
-        return [process.pid for process in self.processes.values()]
+    def written_bytes(self) -> int:
+        return written_bytes(self.processes.values())
 
-    def written_bytes(self):
-        # Linux adds the figures of ended processes to those of their parent.
-        return sum(process_figure(pid, "io", "write_bytes") for pid in [os.getpid(), *self.pids()])
+    def peak_bytes(self) -> int:
+        peak_mib = max(map(peak_resident_mib, self.processes.values()))
+        return max(self.peak_of_ended, round(peak_mib * MIB))
 
-    def peak_bytes(self):
-        return max(self.peak_of_ended, *(1024 * process_figure(pid, "status", "VmHWM") for pid in self.pids()))
-
-    def reset_peak(self):
+    def reset_peak(self) -> None:
         self.peak_of_ended = 0
-        for pid in self.pids():
-            Path(f"/proc/{pid}/clear_refs").write_text("5")
+        for process in self.processes.values():
+            reset_peak_resident(process)
+
+
+class Request(NamedTuple):
+    encoded: bytes
+    correct_reply: bytes
 
 
 class Values:
     """Numbered values under one prefix. Each begins with its number, so that a short read can check it."""
 
-    def __init__(self, prefix, count, sizes):
+    def __init__(self, prefix: str, count: int, sizes: list[int]) -> None:
         self.prefix = prefix
         self.count = count
         self.sizes = sizes
 
-    def fill(self, port):
+    def fill(self, port: int) -> None:
         batch = max(1, min(1_000, MB // max(self.sizes)))
 
-        def write_batch(first):
-            draw = random.Random(first)
+        def write_batch(numbers: Sequence[int]) -> None:
+            draw = random.Random(numbers[0])
             commands = []
-            for number in range(first, min(first + batch, self.count)):
+            for number in numbers:
                 value = f"{number:08}".ljust(draw.randint(*self.sizes), "x")
                 commands.append(["SET", f"{self.prefix}:{number}", value])
             with Client(port) as client:
                 client.pipeline_with_retries(commands)
 
         with ThreadPoolExecutor(8) as pool:
-            list(pool.map(write_batch, range(0, self.count, batch)))
+            list(pool.map(write_batch, batches(range(self.count), batch)))
 
-    def draw_command(self):
-        """Returns an encoded command and its correct reply."""
+    def draw_request(self) -> Request:
         if random.random() < WRITES:
-            return encode("SET", f"{self.prefix}:small:{random.randrange(WRITTEN_KEYS)}", "x" * 50), b"+OK\r\n"
+            key = f"{self.prefix}:small:{random.randrange(WRITTEN_KEYS)}"
+            return Request(encode("SET", key, "x" * 50), b"+OK\r\n")
         if self.count == 0:
-            return encode("EXISTS", f"{self.prefix}:{random.random()}"), b":0\r\n"
+            return Request(encode("EXISTS", f"{self.prefix}:{random.random()}"), b":0\r\n")
         number = random.randrange(self.count)
-        return encode("GETRANGE", f"{self.prefix}:{number}", 0, 7), b"$8\r\n%08d\r\n" % number
+        return Request(encode("GETRANGE", f"{self.prefix}:{number}", 0, 7), b"$8\r\n%08d\r\n" % number)
+
+
+class Pending(NamedTuple):
+    connection: socket.socket
+    sent_at: float
+    correct_reply: bytes
 
 
 class Users:
-    """Sends commands at a fixed rate. Each takes an idle connection, so that a slow reply delays no other command."""
+    """Sends commands at a fixed rate. Each takes an idle connection, so that a slow reply delays no other command.
 
-    def __init__(self, port, rate, plain, tagged):
+    The harness's asyncio pool needs almost three times the CPU time, which the nodes would lack at this rate.
+    """
+
+    def __init__(self, port: int, rate: int, plain: Values, tagged: Values) -> None:
         self.port = port
         self.rate = rate
         self.plain = plain
@@ -201,21 +215,10 @@ class Users:
         self.failures: collections.Counter[str] = collections.Counter()
         self.idle: list[socket.socket] = []
         self.waiting = selectors.DefaultSelector()
-        self.stop = threading.Event()
 
-    @contextlib.contextmanager
-    def running(self):
-        with ThreadPoolExecutor(1) as pool:
-            thread = pool.submit(self.run)
-            try:
-                yield
-            finally:
-                self.stop.set()
-            thread.result()
-
-    def run(self):
+    def run(self, stop: threading.Event) -> None:
         started_at = time.monotonic()
-        while not self.stop.is_set():
+        while not stop.is_set():
             for _ in range(int((time.monotonic() - started_at) * self.rate) - self.commands):
                 self.send()
             self.receive()
@@ -223,37 +226,37 @@ class Users:
         while self.waiting.get_map() and time.monotonic() < deadline:
             self.receive()
         for key in list(self.waiting.get_map().values()):
-            self.finish(key, "no reply")
+            self.finish(key.data, "no reply")
         for connection in self.idle:
             connection.close()
         self.waiting.close()
 
-    def send(self):
+    def send(self) -> None:
         self.commands += 1
         if len(self.waiting.get_map()) >= CONNECTIONS_MAX:
             self.failures["no idle connection"] += 1
             return
         values = self.tagged if self.tagged.count and random.random() < TAGGED else self.plain
-        command, expected = values.draw_command()
+        request = values.draw_request()
         sent_at = time.monotonic()
         connection = self.idle.pop() if self.idle else socket.create_connection(("127.0.0.1", self.port), REPLY_TIMEOUT)
-        connection.sendall(command)
-        self.waiting.register(connection, selectors.EVENT_READ, (connection, sent_at, expected))
+        connection.sendall(request.encoded)
+        self.waiting.register(connection, selectors.EVENT_READ, Pending(connection, sent_at, request.correct_reply))
 
-    def receive(self):
+    def receive(self) -> None:
         for key, _ in self.waiting.select(0.005):
-            connection, _, expected = key.data
+            pending: Pending = key.data
             try:
                 # Replies are short, so each arrives in one piece.
-                reply = connection.recv(4096)
+                reply = pending.connection.recv(4096)
             except ConnectionError:
                 reply = b""
-            self.finish(key, None if reply == expected else failure_of(reply))
+            self.finish(pending, None if reply == pending.correct_reply else failure_of(reply))
 
-    def finish(self, key, failure):
-        connection, sent_at, _ = key.data
+    def finish(self, pending: Pending, failure: str | None) -> None:
+        connection = pending.connection
         self.waiting.unregister(connection)
-        self.longest_wait = max(self.longest_wait, time.monotonic() - sent_at)
+        self.longest_wait = max(self.longest_wait, time.monotonic() - pending.sent_at)
         if failure:
             self.failures[failure] += 1
             connection.close()
@@ -261,28 +264,28 @@ class Users:
             self.idle.append(connection)
 
 
-def failure_of(reply):
+def failure_of(reply: bytes) -> str:
     if reply.startswith(b"-"):
         return reply[1:].split()[0].decode()
     return "wrong value" if reply else "closed"
 
 
-def restart(cluster):
+def restart(cluster: MeteredCluster) -> Figures:
     cluster.end(RESTARTED, signal.SIGTERM)
     return cluster.start_and_settle(RESTARTED)
 
 
-def crash(cluster):
+def crash(cluster: MeteredCluster) -> Figures:
     cluster.end(RESTARTED, signal.SIGKILL)
     time.sleep(1)
     return cluster.start_and_settle(RESTARTED)
 
 
-def join(cluster):
+def join(cluster: MeteredCluster) -> Figures:
     return cluster.start_and_settle(JOINER)
 
 
-def leave(cluster):
+def leave(cluster: MeteredCluster) -> Figures:
     cluster.end(JOINER, signal.SIGTERM)
     cluster.settle()
     return {}
@@ -292,12 +295,12 @@ def leave(cluster):
 CHANGES = {"restart": restart, "crash": crash, "join": join, "leave": leave}
 
 
-def measure(cluster, change, users):
+def measure(cluster: MeteredCluster, change: Callable[[MeteredCluster], Figures], users: Users) -> Figures:
     cluster.reset_peak()
     sent = sent_bytes()
     written = cluster.written_bytes()
     started_at = time.monotonic()
-    with users.running():
+    with in_threads([users.run]):
         figures = change(cluster)
         figures["seconds"] = time.monotonic() - started_at
         # Without --save-sync, the files are up to a second behind.
@@ -312,20 +315,18 @@ def measure(cluster, change, users):
     }
 
 
-def print_row(cells, remarks=()):
+def print_row(cells: Sequence[float | str], remarks: Sequence[str] = ()) -> None:
     texts = [f"{cell:.1f}" if isinstance(cell, float) else str(cell) for cell in cells]
     print(*(text.rjust(max(8, len(column) + 1)) for text, column in zip(texts, COLUMNS)), *remarks, flush=True)
 
 
-def measure_mode(mode, arguments):
+def measure_mode(mode: str, arguments: Namespace) -> None:
     sizes = sorted(arguments.sizes)
     plain = Values("plain", arguments.values, sizes)
     tagged = Values(TAG, round(arguments.tagged * MB * 2 / sum(sizes)), sizes)
     entries_max = max(2_000_000, 2 * (plain.count + tagged.count))
     options = [*MODES[mode], "--max-memory", arguments.max_memory, "--max-entries", str(entries_max)]
-    with MeteredCluster(arguments.program, options) as cluster:
-        cluster.start()
-        cluster.settle()
+    with MeteredCluster(arguments.program, options).running() as cluster:
         plain.fill(cluster.ports[ENTRY])
         tagged.fill(cluster.ports[ENTRY])
         cluster.settle()
@@ -339,20 +340,21 @@ def measure_mode(mode, arguments):
                 print_row([figures.get(column, "-") for column in COLUMNS], failures)
 
 
-def main():
+def main() -> None:
     parser = argument_parser(__doc__)
     parser.add_argument("--modes", choices=MODES, nargs="+", default=list(MODES))
     parser.add_argument("--only", choices=CHANGES, nargs="+", default=list(CHANGES))
     parser.add_argument("--values", type=int, default=18_000, help="how many values have no tag")
     parser.add_argument("--sizes", type=int, nargs=2, default=[10_000, 100_000], help="least and most bytes of a value")
-    parser.add_argument("--tagged", type=float, default=0, help="MB under one {tag}, which gets a tenth of the commands")
+    parser.add_argument(
+        "--tagged", type=float, default=0, help="MB under one {tag}, which gets a tenth of the commands"
+    )
     parser.add_argument("--link", type=float, default=100, help="MB/s that each node can send; 0 is no limit")
     parser.add_argument("--rate", type=int, default=1_000, help="commands a second, of which a tenth write")
     parser.add_argument("--max-memory", default="1GiB", help="of each node; it has to hold all data during a restart")
     arguments = parser.parse_args()
     require("ip", "tc", "nft")
-    _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
+    raise_open_files_limit()
     prepare_network()
     print_row(COLUMNS)
     for mode in arguments.modes:

@@ -9,11 +9,14 @@ Needs Linux, redis-server and redis-benchmark. Each round measures both in turn.
 import contextlib
 import subprocess
 import time
+from collections.abc import Iterator
 from statistics import median
 from typing import NamedTuple
 
-from cluster import argument_parser, cpu_seconds, require, run_benchmark, swimring_and_redis
-from redis_client import Load
+from harness.redis_benchmark import Load
+from harness.redis_servers import swimring_and_redis
+from harness.script import argument_parser, require, run_benchmark
+from harness.servers import Servers
 
 LARGE_WRITES = Load("set", requests=500, keys=100, value_bytes=1_000_000)
 
@@ -26,7 +29,7 @@ class Case(NamedTuple):
     fill: Load | None = None
 
 
-def large_values(command, value_bytes):
+def large_values(command: str, value_bytes: int) -> Case:
     load = Load(command, requests=1_000_000_000 // value_bytes, clients=20, keys=100, value_bytes=value_bytes)
     fill = load._replace(command="set", requests=1_000) if command == "get" else None
     return Case(load, fill=fill)
@@ -53,7 +56,7 @@ class Sample(NamedTuple):
 
 
 @contextlib.contextmanager
-def under_load(load, port):
+def under_load(load: Load, port: int) -> Iterator[None]:
     with subprocess.Popen(load.command_line(port), stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as process:
         try:
             time.sleep(0.5)
@@ -62,28 +65,28 @@ def under_load(load, port):
             process.kill()
 
 
-def measure(case, servers):
+def measure(case: Case, servers: Servers) -> Sample:
     port = servers.ports["a"]
     if case.fill:
         case.fill.run(port)
-    cpu_before = cpu_seconds(servers.processes.values())
+    cpu_before = servers.cpu_seconds()
     if case.background:
         with under_load(case.background, port):
             throughput = case.load.run(port)
     else:
         throughput = case.load.run(port)
-    cpu_used = cpu_seconds(servers.processes.values()) - cpu_before
+    cpu_used = servers.cpu_seconds() - cpu_before
     return Sample(throughput.per_second, throughput.p99_ms, cpu_us=cpu_used * 1e6 / case.load.requests)
 
 
-def describe(samples):
+def describe(samples: list[Sample]) -> str:
     per_second = median(sample.per_second for sample in samples)
     p99_ms = median(sample.p99_ms for sample in samples)
     cpu_us = median(sample.cpu_us for sample in samples)
     return f"{per_second:7.0f}/s p99 {p99_ms:7.2f} ms cpu {cpu_us:7.1f} us"
 
 
-def compare(name, contenders, rounds):
+def compare(name: str, contenders: dict[str, Servers], rounds: int) -> None:
     swimring = []
     redis = []
     for _ in range(rounds):
@@ -95,7 +98,7 @@ def compare(name, contenders, rounds):
     print(f"{name:<13}   swimring {describe(swimring)}   redis {describe(redis)}   {ratios}", flush=True)
 
 
-def main():
+def main() -> None:
     parser = argument_parser(__doc__)
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--only", choices=CASES, nargs="+", default=list(CASES))
