@@ -52,6 +52,7 @@ const DIGESTS: &[(&str, &str)] = &[
     ("0.1.2", "c7218a24bff86484"),
     ("0.1.3", "6ce2cf536f72d336"),
     ("0.1.4", "e25c16c3fde58cc7"),
+    ("0.1.5", "08a4539a0e62a97c"),
 ];
 
 /// The compiler suggests edits to these files when the product breaks them.

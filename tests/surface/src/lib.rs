@@ -27,3 +27,4 @@ include!("../releases/0.1.1.rs.in");
 include!("../releases/0.1.2.rs.in");
 include!("../releases/0.1.3.rs.in");
 include!("../releases/0.1.4.rs.in");
+include!("../releases/0.1.5.rs.in");
