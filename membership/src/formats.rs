@@ -64,8 +64,25 @@ impl Formats {
             | Self::QUEUES.0,
     );
 
+    /// Those of the latest release that has added any. A simulated node can hide them.
+    const NEWEST: Self = Self(Self::LINEAGE.0 | Self::TRANSFERS.0 | Self::QUICK_REMOVAL.0 | Self::QUEUES.0);
+
+    pub(crate) const fn without_newest(self) -> Self {
+        Self(self.0 & !Self::NEWEST.0)
+    }
+
     /// Whether all formats in `others` are among these.
     pub const fn contains(self, others: Self) -> bool {
         self.0 & others.0 == others.0
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_format_is_among_those_that_a_simulated_node_can_hide() {
+        assert_eq!(Formats::NEWEST.0.ilog2(), Formats::OWN.0.ilog2());
     }
 }

@@ -170,18 +170,26 @@ struct Body {
     signature: Vec<u8>,
 }
 
-/// The fields that follow the formats, in wire order.
-#[derive(Debug, Default)]
+/// The fields of later releases, in wire order.
+#[derive(Debug)]
 pub(crate) struct Appended {
+    pub(crate) formats: Formats,
     pub(crate) offers: Offers,
     pub(crate) impairment: Option<Impairment>,
     pub(crate) commitments: Commitments,
 }
 
+impl Default for Appended {
+    fn default() -> Self {
+        Self { formats: Formats::OWN, offers: Offers::default(), impairment: None, commitments: Commitments::default() }
+    }
+}
+
 impl Appended {
     /// Leaves out the last fields if they have their defaults.
     fn encode(&self, bytes: &mut Vec<u8>) {
-        let Self { offers, impairment, commitments } = self;
+        let Self { formats, offers, impairment, commitments } = self;
+        codec::encode(formats, bytes);
         if *commitments != Commitments::default() {
             codec::encode(&(offers, impairment, commitments), bytes);
         } else if impairment.is_some() {
@@ -227,7 +235,6 @@ impl Record {
         };
         let mut bytes = Vec::new();
         codec::encode(&body, &mut bytes);
-        codec::encode(&Formats::OWN, &mut bytes);
         appended.encode(&mut bytes);
         assert!(bytes.len() <= RECORD_BYTES_MAX, "a valid profile fits a record");
         Self::parse(cluster, bytes).expect("a minted record is well-formed because its profile was validated")

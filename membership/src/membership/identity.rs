@@ -151,6 +151,13 @@ impl Membership {
         }
     }
 
+    /// Makes this node look like one of an earlier release, to simulate an upgrade. Call it before the node joins.
+    #[doc(hidden)]
+    pub fn hide_newest_formats(&mut self, now: Instant) {
+        self.me.appended.formats = self.me.appended.formats.without_newest();
+        self.restate(now);
+    }
+
     /// Publishes new addresses at which other members reach this node.
     pub fn move_to(&mut self, now: Instant, gossip: SocketAddr, calls: SocketAddr) {
         let profile = Profile { gossip, calls, ..self.me.profile.clone() };

@@ -17,7 +17,7 @@ use super::epoch::Epoch;
 use super::host::{Host, QUIET_STEP, STEP, Test, TestStatus};
 use super::incident::history::{History, Process};
 use super::incident::player::StageState;
-use super::incident::script::Script;
+use super::incident::script::{Release, Script};
 use super::network::{Network, PORT, address_of};
 use super::panics::{Fatal, PanicWatch};
 use super::quic_runtime::QuicRuntime;
@@ -53,6 +53,8 @@ pub(super) struct Slot {
     pub(super) is_leaving: bool,
     /// Whether only its gossip runs.
     pub(super) is_stuck: bool,
+    /// What a step has installed for the next process, in place of the release with which its plan begins.
+    pub(super) installed: Option<Release>,
     pub(super) running: Option<Running>,
     /// Its state while it does not run.
     pub(super) afterwards: Process,
@@ -67,6 +69,7 @@ impl Slot {
             is_paused: false,
             is_leaving: false,
             is_stuck: false,
+            installed: None,
             running: None,
             afterwards: Process::Spare,
         }
@@ -263,11 +266,14 @@ impl World {
     fn builder(&self, state: &State, number: usize) -> Builder {
         let mut builder =
             if state.uses_token { Builder::from_token(token_of(&cluster())) } else { Builder::new("identity") };
+        let mut release = state.slots[number].installed;
         if let Some(script) = &state.started_for {
             let machine = script.nodes.get(number).cloned().unwrap_or_default();
             builder = script.options_of(&machine).apply(builder);
             builder.host.zone = machine.zone;
+            release = release.or(Some(machine.release));
         }
+        builder.host.hides_newest_formats = release == Some(Release::Older);
         if state.uses_discovery {
             let shared = Arc::downgrade(&self.shared);
             return builder.discover(move || list_seeds(shared.clone()));

@@ -12,7 +12,7 @@ mod moves;
 mod overlap;
 mod partitions;
 
-pub(crate) const NAMES: [&str; 10] = [
+pub(crate) const NAMES: [&str; 11] = [
     "partitions",
     "majority",
     "disks",
@@ -23,6 +23,7 @@ pub(crate) const NAMES: [&str; 10] = [
     "overlap-synced",
     "moves-default",
     "moves-synced",
+    "upgrades",
 ];
 
 /// # Panics
@@ -40,6 +41,7 @@ pub(crate) fn draw(profile: &str, seed: u64) -> Script {
         "overlap-default" => overlap::draw(&mut draft, Mode::AllSidesServe),
         "moves-default" => moves::draw(&mut draft, Mode::AllSidesServe),
         "moves-synced" => moves::draw(&mut draft, Mode::Synced),
+        "upgrades" => overlap::draw_upgrade(&mut draft),
         other => panic!("there is no profile {other}"),
     }
     let text = draft.lines.join("\n");

@@ -8,6 +8,8 @@ use super::script::{Kind, Machine, Options, Script};
 
 /// Suspicions last longer in a larger cluster.
 const SMALL_CLUSTER_MAX: usize = 31;
+/// The bandwidth that the guarantees demand for their promises about waits.
+const LINK_BYTES_PER_S_MIN: u64 = 10_000_000;
 
 #[derive(Copy, Clone, Debug)]
 pub(crate) struct Settings {
@@ -25,12 +27,15 @@ pub(crate) struct Settings {
     pub(super) deadline: Duration,
     /// How long after a change of the faults calls may fail.
     pub(super) detection: Duration,
-    /// Whether a single crash has to be over much sooner: in a small cluster in a LAN, whose links and disks are not limited.
+    /// Whether a single crash has to be over much sooner: in a small cluster of the current release in a LAN, whose
+    /// links and disks are not limited.
     pub(super) has_quick_failover: bool,
     /// How long a node that hears nobody may wait before it continues alone.
     pub(super) isolation: Duration,
     /// How long all replicas of the stored data take through one link or disk.
     rebalancing: Duration,
+    /// Whether links are too slow for the promises about waits.
+    pub(super) has_slow_links: bool,
     /// Whether the plan has sizes, and only planned changes.
     pub(super) is_planned: bool,
 }
@@ -82,9 +87,11 @@ impl Settings {
             detection,
             has_quick_failover: options.preset != Preset::Wan
                 && script.nodes.len() <= SMALL_CLUSTER_MAX
-                && !script.has_sizes(),
+                && !script.has_sizes()
+                && !script.has_older_nodes(),
             isolation,
             rebalancing: transfer_time(script) * (1 + u32::from(options.copies)),
+            has_slow_links: script.bandwidth.link.is_some_and(|bytes_per_s| bytes_per_s < LINK_BYTES_PER_S_MIN),
             is_planned: script.has_sizes() && script.steps.iter().all(|step| step.action.is_planned()),
         }
     }

@@ -7,6 +7,7 @@ use super::*;
 mod ejection;
 mod founding;
 mod sizes;
+mod upgrades;
 
 fn run(statements: &str) -> Incident {
     Incident::run(&Script::parse(&format!("plan 2\n{statements}")).unwrap(), 0)
@@ -155,6 +156,8 @@ fn a_wrong_plan_gets_its_line_and_the_way_out() {
         ("nodes 1 --majority --no-majority", "contradicts"),
         ("nodes 2 --save-sync", "--save and --majority"),
         ("nodes 1 --weight 2 spare", "[spare] [FLAGS]"),
+        ("nodes 1 --weight 2 older", "[older]"),
+        ("options --majority ; data kinds=queues ; nodes 1 older", "no queues"),
         ("tasks 3 save=1h", "5s"),
         ("link loss=50%", "at 30s"),
         ("data rate=10000 keys=1", "keys="),

@@ -74,7 +74,17 @@ pub struct Machine {
     pub zone: Option<String>,
     /// Whether it is off until a step starts it.
     pub is_spare: bool,
+    pub release: Release,
     pub overrides: Overrides,
+}
+
+/// Which formats a process publishes. All processes run the same code.
+#[derive(Copy, Clone, PartialEq, Eq, Debug, Default)]
+pub enum Release {
+    #[default]
+    Current,
+    /// It hides the newest formats, so that all nodes use their fallbacks for an earlier release.
+    Older,
 }
 
 /// The keys of the workload, and its first rate.
@@ -264,6 +274,10 @@ keywords! {
         /// The application blocks all workers of its runtime. Gossip continues.
         Stuck = "stuck",
         Cordon = "cordon",
+        /// A deploy of [`Release::Current`].
+        Upgrade = "upgrade",
+        /// A deploy of [`Release::Older`].
+        Rollback = "rollback",
     }
 }
 
@@ -330,6 +344,11 @@ impl Script {
 
     pub fn options_of(&self, machine: &Machine) -> Options {
         self.options.with(&machine.overrides)
+    }
+
+    pub fn has_older_nodes(&self) -> bool {
+        let is_rollback = |step: &Step| matches!(step.action, Action::Process(ProcessAction::Rollback, _));
+        self.nodes.iter().any(|machine| machine.release == Release::Older) || self.steps.iter().any(is_rollback)
     }
 
     pub fn has_stuck_runtimes(&self) -> bool {
@@ -417,8 +436,8 @@ impl Action {
 
     /// Whether it is part of the routine operation of a healthy cluster.
     pub fn is_planned(&self) -> bool {
-        use ProcessAction::{Cordon, Deploy, Leave, Start};
-        !self.is_fault() || matches!(self, Self::Process(Leave | Start | Deploy | Cordon, _))
+        use ProcessAction::{Cordon, Deploy, Leave, Rollback, Start, Upgrade};
+        !self.is_fault() || matches!(self, Self::Process(Leave | Start | Deploy | Upgrade | Rollback | Cordon, _))
     }
 
     pub fn selections(&mut self) -> Vec<&mut Who> {

@@ -44,7 +44,32 @@ pub(super) fn draw(draft: &mut Draft, mode: Mode) {
     }
 }
 
+/// A rolling upgrade, which may stop halfway or be rolled back. Most plans add faults while the releases are mixed.
+pub(super) fn draw_upgrade(draft: &mut Draft) {
+    let count = draft.pick(&[3, 3, 4, 5]);
+    draft.add(format!("nodes {count} older"));
+    let mode = draft.pick(&[Mode::AllSidesServe, Mode::Majority, Mode::Synced, Mode::Synced]);
+    let saves = draft.percent(40) || mode == Mode::Synced;
+    let mut generator = Generator { draft, nodes: (1..=count).collect(), mode, saves, has_spares: false };
+    generator.add_options();
+    generator.add_workload();
+    generator.add_upgrade();
+    if generator.draft.percent(75) {
+        generator.add_faults();
+    }
+}
+
 impl Generator<'_> {
+    fn add_upgrade(&mut self) {
+        let order = self.draft.shuffled(&self.nodes);
+        let upgraded = who(&order[..self.draft.between(1, order.len())]);
+        self.draft.add(format!("at 500ms upgrade {upgraded}"));
+        if self.draft.percent(50) {
+            self.draft.add("then settle");
+            self.draft.add_after(0, 5, &format!("rollback {upgraded}"));
+        }
+    }
+
     fn add_options(&mut self) {
         if self.mode != Mode::AllSidesServe {
             self.draft.add("options --majority");

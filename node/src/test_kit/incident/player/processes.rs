@@ -9,7 +9,7 @@ use super::Player;
 use crate::test_kit::disk::Disk;
 use crate::test_kit::host::STEP;
 use crate::test_kit::incident::history::{Nodes, Process, Status};
-use crate::test_kit::incident::script::ProcessAction;
+use crate::test_kit::incident::script::{ProcessAction, Release};
 
 /// How long a power cut waits for a write to tear. A store with changes writes more often.
 const WRITE_AWAITED: Duration = Duration::from_millis(300);
@@ -29,6 +29,7 @@ impl Player<'_> {
 
     /// Returns the nodes that it has hit.
     pub(super) async fn change_processes(&self, action: ProcessAction, nodes: &Nodes) -> Nodes {
+        self.install(action, nodes);
         let nodes = self.those_for(action, nodes);
         match action {
             ProcessAction::Crash => self.crash(&nodes).await,
@@ -36,7 +37,7 @@ impl Player<'_> {
             ProcessAction::PowerCut => self.cut_power(&nodes).await,
             ProcessAction::Leave => self.leave(&nodes).await,
             ProcessAction::Start => return self.start(&nodes).await,
-            ProcessAction::Deploy => self.deploy(&nodes).await,
+            ProcessAction::Deploy | ProcessAction::Upgrade | ProcessAction::Rollback => self.deploy(&nodes).await,
             ProcessAction::Pause | ProcessAction::Stuck | ProcessAction::Cordon => self.switch(action, &nodes, true),
         }
         nodes
@@ -46,6 +47,18 @@ impl Player<'_> {
         match action {
             ProcessAction::Pause | ProcessAction::Stuck | ProcessAction::Cordon => self.switch(action, nodes, false),
             _ => _ = self.start(nodes).await,
+        }
+    }
+
+    /// A node that is down, or crashes before its turn, starts as the new release too.
+    fn install(&self, action: ProcessAction, nodes: &Nodes) {
+        let release = match action {
+            ProcessAction::Upgrade => Release::Current,
+            ProcessAction::Rollback => Release::Older,
+            _ => return,
+        };
+        for node in nodes {
+            self.sim.shared().lock().slots[*node].installed = Some(release);
         }
     }
 

@@ -4,7 +4,7 @@ use std::fmt::{Display, Formatter, Result};
 use std::time::Duration;
 
 use super::words::time;
-use super::{Action, Bandwidth, Data, Limit, Link, Load, Quality, Script, Start, Step, Verb, Who, Work};
+use super::{Action, Bandwidth, Data, Limit, Link, Load, Quality, Release, Script, Start, Step, Verb, Who, Work};
 
 impl Display for Script {
     fn fmt(&self, f: &mut Formatter<'_>) -> Result {
@@ -13,6 +13,9 @@ impl Display for Script {
             write!(f, "nodes {}", equal.len())?;
             if let Some(zone) = &equal[0].zone {
                 write!(f, " zone={zone}")?;
+            }
+            if equal[0].release == Release::Older {
+                write!(f, " older")?;
             }
             writeln!(f, "{}{}", if equal[0].is_spare { " spare" } else { "" }, equal[0].overrides)?;
         }

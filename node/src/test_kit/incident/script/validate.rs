@@ -118,7 +118,8 @@ impl Script {
         }
         let has_queues = self.data.kinds.contains(&super::Kind::Queue);
         let obey_majority = self.options_of_nodes().all(|options| options.majority);
-        require(obey_majority || !has_queues, "`kinds=queues` needs `options --majority`")
+        require(obey_majority || !has_queues, "`kinds=queues` needs `options --majority`")?;
+        require(!has_queues || !self.has_older_nodes(), "older nodes have no queues: choose other `kinds`")
     }
 
     fn options_of_nodes(&self) -> impl Iterator<Item = NodeOptions> {

@@ -88,17 +88,19 @@ impl Chosen {
 }
 
 impl PresentMember {
-    fn of(record: &Record) -> Self {
+    /// A store uses a format with a member only if both publish it.
+    fn of(record: &Record, own_formats: Formats) -> Self {
+        let shares = |format| own_formats.contains(format) && record.formats().contains(format);
         Self {
             process: record.instance(),
             name: record.profile().name.clone(),
             address: Some(record.profile().gossip),
             joins: record.phase() == Phase::Joining,
             has_weight: record.profile().weight > 0,
-            has_collections: record.formats().contains(Formats::COLLECTIONS),
-            knows_lineage: record.formats().contains(Formats::LINEAGE),
-            has_transfers: record.formats().contains(Formats::TRANSFERS),
-            has_queues: record.formats().contains(Formats::QUEUES),
+            has_collections: shares(Formats::COLLECTIONS),
+            knows_lineage: shares(Formats::LINEAGE),
+            has_transfers: shares(Formats::TRANSFERS),
+            has_queues: shares(Formats::QUEUES),
         }
     }
 }
@@ -109,9 +111,10 @@ impl ClusterView {
         let ring = Arc::clone(view.ring());
         let me = view.me().node;
         let owned = owned.map_or_else(|| Arc::new(Cells::owned(layout, &ring, me)), Arc::clone);
+        let own_formats = view.member(me).map_or(Formats::OWN, |own| own.record.formats());
         let present = view.members().filter(|member| member.is_in_service());
         let mut others: BTreeMap<_, _> =
-            present.map(|member| (member.record.id(), PresentMember::of(&member.record))).collect();
+            present.map(|member| (member.record.id(), PresentMember::of(&member.record, own_formats))).collect();
         let own = others.remove(&me);
         let is_ejected = view.member(me).is_some_and(|own| own.record.is_ejected());
         let down = || {
