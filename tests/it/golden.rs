@@ -2,7 +2,7 @@
 //!
 //! `golden/1/README.md` says how the files were made. They never change, and no test writes them. What a later release adds to
 //! the wire format is tested with bytes that stand in the test. Those of private types are in unit tests beside the types.
-//! `node/tests/it` starts nodes with the files in `golden/saved-1`, `golden/0.1.3` and `golden/0.1.4`.
+//! `node/tests/it` starts nodes with the files in `golden/saved-1`, and in the folders of later releases.
 
 mod incidents;
 mod messages;

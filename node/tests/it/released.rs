@@ -10,13 +10,13 @@ use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
 use serde_json::Value;
-use swimring::Schedule;
 use swimring::certs::Token;
+use swimring::{Activation, Live, Schedule, Store};
 
 use crate::harness::http::Wire;
 use crate::harness::node::stop_all;
 use crate::harness::redis::served;
-use crate::harness::{Node, TIMEOUT, Testbed, eventually, run, text, wait_for_agreement, wait_until};
+use crate::harness::{Node, TIMEOUT, Testbed, eventually, in_time, run, text, wait_for_agreement, wait_until};
 use crate::tokens;
 
 /// The gossip address of node `a` in the stored contacts of node `b`.
@@ -78,7 +78,7 @@ fn testbed_of_0_1_3() -> Testbed {
     testbed
 }
 
-/// Starts the node that has written the files of 0.1.3 or 0.1.4.
+/// Starts the node that has written the files of 0.1.3 or later.
 fn start_voter(testbed: &Testbed, options: &[&str]) -> Node {
     tokens::start(testbed, "c", |node| {
         node.args(["--majority", "--redis", "127.0.0.1:0", "--admin", &testbed.path_to("c.sock")]);
@@ -140,18 +140,18 @@ fn a_job_finds_the_last_run_that_0_1_3_has_recorded() {
     }
 }
 
-/// A testbed with the state directory and the saved files of 0.1.4, and the token of their node.
-fn testbed_of_0_1_4() -> Testbed {
+/// A testbed with the state directory and the saved files of 0.1.4 or later, and the token of their node.
+fn testbed_of(release: &str) -> Testbed {
     let testbed = Testbed::new();
     testbed.copy_golden("0.1.3", "earlier");
     fs::rename(testbed.path.join("earlier/token"), testbed.path.join("token")).expect("the token is there");
-    testbed.copy_golden("0.1.4", ".");
+    testbed.copy_golden(release, ".");
     testbed
 }
 
 #[test]
 fn a_node_continues_the_epochs_and_serves_the_values_of_0_1_4() {
-    let testbed = testbed_of_0_1_4();
+    let testbed = testbed_of("0.1.4");
     let before = stored_state(&testbed, "state");
     let node = start_voter(&testbed, &["--save-sync"]);
     wait_until("the node has its majority", || served(&node, "GET string") == "$1 s");
@@ -178,7 +178,7 @@ fn job_named<'a>(listing: &'a Value, pointer: &str, name: &str) -> &'a Value {
 
 #[test]
 fn a_node_knows_the_jobs_of_0_1_4_and_repeats_their_interrupted_run() {
-    let testbed = testbed_of_0_1_4();
+    let testbed = testbed_of("0.1.4");
     let stored = stored_state(&testbed, "state");
     let node = start_voter(&testbed, &["--save-sync"]);
     wait_until("the node has its majority", || served(&node, "GET string") == "$1 s");
@@ -197,11 +197,49 @@ fn a_node_knows_the_jobs_of_0_1_4_and_repeats_their_interrupted_run() {
 /// Another text would count as a changed schedule, which makes up for no runs.
 #[test]
 fn schedules_have_the_text_that_0_1_4_has_recorded() {
-    let stored = stored_state(&testbed_of_0_1_4(), "state");
+    let stored = stored_state(&testbed_of("0.1.4"), "state");
     for (name, schedule) in [
         ("yearly", Schedule::cron("30 2 1 Jan *", "Europe/Berlin").expect("the schedule is valid")),
         ("sharded", Schedule::every(Duration::from_secs(365 * 86_400))),
     ] {
         assert_eq!(job_named(&stored, "/id/name", name)["schedule"], schedule.to_string());
     }
+}
+
+#[test]
+fn a_node_serves_the_streams_and_queues_of_0_1_5() {
+    let testbed = testbed_of("0.1.5");
+    let node = start_voter(&testbed, &["--save-sync"]);
+    wait_until("the node has its majority", || served(&node, "GET string") == "$1 s");
+    assert_eq!(served(&node, "XRANGE stream - +"), "*2 *2 $3 1-1 *2 $1 f $1 a *2 $3 2-1 *2 $1 f $1 b");
+    assert_eq!(served(&node, "XADD stream 3-* f d\nXADD emptied 7-* f v"), "$3 3-2 $3 7-8", "no id is given twice");
+    assert_eq!(served(&node, "LRANGE {q}waiting 0 -1\nLRANGE {q}active 0 -1"), "*1 $1 c *1 $1 a");
+    assert_eq!(served(&node, "DBSIZE"), ":5", "a receipt is no key");
+    let status = node.stdout(&["status", "--json"]);
+    assert!(status.contains("problems") && !status.contains("damaged_files"), "{status}");
+    assert!(!status.contains("lost_values"), "{status}");
+    stop_all(&mut [node]);
+}
+
+#[tokio::test]
+async fn an_alarm_of_0_1_5_wakes_its_actor() {
+    type Reminder = Option<(String, u32)>;
+    const REMINDERS: Live<Reminder, ()> = Live::new("reminders").alarms();
+
+    let testbed = first_release_testbed();
+    testbed.copy_golden("0.1.5/alarm", "saved");
+    let (ring, mut rung) = tokio::sync::mpsc::unbounded_channel();
+    let remind = async move |mut actor: Activation<Reminder, ()>| {
+        while let Some((reminder, reply)) = actor.next().await {
+            ring.send((actor.key().to_vec(), reminder)).expect("the test waits");
+            reply.send(&());
+        }
+    };
+    let builder = testbed
+        .builder("a")
+        .state(testbed.path.join("new"))
+        .store(Store::default().saved_in(testbed.path.join("saved")));
+    let node = builder.actors(REMINDERS, remind).start().await.expect("it starts");
+    assert_eq!(in_time(rung.recv()).await, Some((b"kitchen".into(), Some(("tea".into(), 300)))));
+    node.close().await;
 }

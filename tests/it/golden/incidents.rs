@@ -1,4 +1,4 @@
-//! The text of `plan 2` and the traces of its runs, as 0.1.4 has released them.
+//! The text of `plan 2` and the traces of its runs, as 0.1.4 and 0.1.5 have released them.
 //!
 //! The types of a script may change. Then adapt the expected values here, but never the texts.
 
@@ -18,7 +18,7 @@ use super::simulator::contains_all;
 const SECOND: Duration = Duration::from_secs(1);
 
 fn file(name: &str) -> PathBuf {
-    [env!("CARGO_MANIFEST_DIR"), "it/golden/0.1.4", name].iter().collect()
+    [env!("CARGO_MANIFEST_DIR"), "it/golden", name].iter().collect()
 }
 
 fn text(name: &str) -> String {
@@ -39,8 +39,10 @@ fn node(number: usize) -> Who {
 
 #[test]
 fn every_statement_is_parsed_and_printed_unchanged() {
-    for pinned in [&text("everything.plan"), "plan 2 first=n0\nnodes 1\nat 1s crash n0\n"] {
-        let script = Script::parse(pinned).expect("every statement of 0.1.4 is known");
+    for pinned in
+        [&text("0.1.4/everything.plan"), &text("0.1.5/everything.plan"), "plan 2 first=n0\nnodes 1\nat 1s crash n0\n"]
+    {
+        let script = Script::parse(pinned).expect("every released statement is known");
         assert_eq!(script.to_string(), pinned);
     }
 }
@@ -107,7 +109,7 @@ fn times_shares_and_directions_keep_their_meaning() {
 
 #[test]
 fn keywords_keep_their_meaning() {
-    let script = Script::parse(&text("everything.plan")).expect("every statement of 0.1.4 is known");
+    let script = Script::parse(&text("0.1.4/everything.plan")).expect("every statement of 0.1.4 is known");
     let mut processes = Vec::new();
     let mut disks = Vec::new();
     let mut commands = Vec::new();
@@ -134,8 +136,10 @@ fn keywords_keep_their_meaning() {
 
 #[test]
 fn a_trace_is_read_without_losing_fields() {
-    let run = Run::read(&file("crash.trace")).expect("the trace of 0.1.4 is valid");
-    let now: Value = serde_json::from_str(&run.trace()).expect("a trace is JSON");
-    let then: Value = serde_json::from_str(&text("crash.trace")).expect("a trace is JSON");
-    assert!(contains_all(&now, &then), "{then} became {now}");
+    for name in ["0.1.4/crash.trace", "0.1.5/kill.trace"] {
+        let run = Run::read(&file(name)).expect("the trace of a release is valid");
+        let now: Value = serde_json::from_str(&run.trace()).expect("a trace is JSON");
+        let then: Value = serde_json::from_str(&text(name)).expect("a trace is JSON");
+        assert!(contains_all(&now, &then), "{then} became {now}");
+    }
 }

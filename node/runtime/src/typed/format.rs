@@ -59,3 +59,36 @@ fn encode_named(value: &(impl Serialize + ?Sized), mode: BytesMode) -> Result<Ve
     }
     Ok(bytes)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[derive(PartialEq, Debug, Serialize, Deserialize)]
+    enum Command {
+        Stop,
+        Skip(u16),
+        Move(i8, f32),
+        Send { to: std::net::Ipv4Addr, body: Vec<u8>, note: Option<String> },
+    }
+
+    #[track_caller]
+    fn assert_golden<T: Serialize + DeserializeOwned + PartialEq + std::fmt::Debug>(message: T, bytes: &[u8]) {
+        assert_eq!(Format::Named.encode(&message).unwrap(), bytes);
+        assert_eq!(Format::Named.decode(bytes), Ok(message));
+    }
+
+    #[test]
+    fn named_messages_keep_the_bytes_of_0_1_5() {
+        assert_golden(Command::Stop, b"\xa4Stop");
+        assert_golden(Command::Skip(300), b"\x81\xa4Skip\xcd\x01\x2c");
+        assert_golden(Command::Move(-1, 2.0), b"\x81\xa4Move\x92\xff\xca\x40\0\0\0");
+        assert_golden(
+            Command::Send { to: [1, 2, 3, 4].into(), body: vec![1, 200], note: None },
+            b"\x81\xa4Send\x83\xa2to\xa71.2.3.4\xa4body\x92\x01\xcc\xc8\xa4note\xc0",
+        );
+        assert_golden((), b"\xc0");
+        assert_golden(None::<u8>, b"\xc0\0");
+        assert_golden(Some(None::<u8>), b"\xc0\x01\0");
+    }
+}
