@@ -1,14 +1,15 @@
 //! Nodes of the earlier releases beside today's: mixed clusters, upgrades and rollbacks.
 //!
-//! `.ci/long releases` builds the releases that CHANGELOG.md names, and runs these tests. `SWIMRING_TEST_RELEASES` is a
-//! directory with the `swimring` program of each release, named by its number. `SWIMRING_TEST_ROOMS` has their example
-//! `rooms` likewise.
+//! `.ci/long previous` runs these tests with the last release, and `.ci/long releases` with all that CHANGELOG.md names.
+//! `SWIMRING_TEST_RELEASES` is a directory with their `swimring` programs, each named by its number. `SWIMRING_TEST_ROOMS` has
+//! their example `rooms` likewise.
 
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 use serde_json::Value;
 
+use self::durable::DurableCluster;
 use crate::at_owner::rooms::deploy_under_load;
 use crate::harness::example::program;
 use crate::harness::node::stop_all;
@@ -18,6 +19,9 @@ use crate::harness::{Node, PROGRAM, TIMEOUT, Testbed, eventually, wait_for_agree
 use crate::tokens::token_of;
 use crate::values::Cluster;
 
+mod durable;
+mod workload;
+
 const FIRST: &str = "0.1.0";
 /// The first release whose values follow their keys.
 const FIRST_WITH_COPIES: &str = "0.1.1";
@@ -26,6 +30,7 @@ const FIRST_WITH_SAVING: &str = "0.1.2";
 /// The first release with tokens and `--majority`.
 const FIRST_WITH_MAJORITY: &str = "0.1.3";
 const FIRST_WITH_ROUTER: &str = "0.1.3";
+const FIRST_WITH_QUEUES: &str = "0.1.5";
 
 struct Release {
     number: String,
@@ -47,8 +52,9 @@ impl Release {
         }
         let parts = |number: &str| -> Vec<u32> { number.split('.').map(|part| part.parse().expect(number)).collect() };
         releases.sort_by_key(|release| parts(&release.number));
-        let first = releases.iter().position(|release| release.number == oldest);
-        releases.split_off(first.unwrap_or_else(|| panic!("the program of {oldest} is missing")))
+        releases.retain(|release| parts(&release.number) >= parts(oldest));
+        assert!(!releases.is_empty(), "there is no program of {oldest} or later");
+        releases
     }
 
     fn start(&self, testbed: &Testbed, name: &str, seeds: &[&Node]) -> Node {
@@ -145,6 +151,18 @@ fn an_upgrade_and_a_rollback_that_kill_each_node_lose_no_acknowledged_write() {
         cluster.crash(name);
         cluster.check(&format!("return of {name} as {}", release.number));
     });
+}
+
+#[test]
+#[ignore = "needs the programs of earlier releases"]
+fn a_durable_cluster_with_queues_fails_no_command_in_an_upgrade_or_a_rollback() {
+    for earlier in Release::since(FIRST_WITH_QUEUES) {
+        let mut cluster = DurableCluster::start(&earlier);
+        for release in [&Release::today(), &earlier] {
+            cluster.roll_under_load(release);
+            cluster.kill_and_start_all(release);
+        }
+    }
 }
 
 #[test]
