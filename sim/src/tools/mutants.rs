@@ -1,10 +1,11 @@
 //! Mutants: known bugs, which are put back into a copy of the sources, one at a time. A sweep or a unit test must then fail
 //! where the unchanged sources pass. If none does, the rule that the mutant breaks is not tested.
 //!
-//! A mutant is a patch in `sim/mutants`. Its first line says what it breaks; a unified diff follows. An optional second line names
-//! what detects the bug if the plans of the default profile do not:
-//! - `sweep --profile forward` or `sweep --plan sim/plans/FILE`: other plans;
+//! A mutant is a patch in `sim/mutants`. Its first line says what it breaks. The next lines, up to an empty one or to the
+//! unified diff, say what detects the bug:
+//! - `sweep --profile forward` or `sweep --plan sim/plans/FILE`: other plans than those of the default profile;
 //! - `scenarios --family NAME`: a family of scenarios;
+//! - `violates PROPERTY`: the property that one of the plans must violate. Without this line, any failure counts;
 //! - `test PACKAGE NAME`: a unit test, for bugs whose effects other code repairs before a property breaks.
 //!
 //! Sweeps run without debug assertions, because an invariant would often fail before the property that the mutant is
@@ -18,6 +19,8 @@ use diffy::patch_set::{ParseOptions, PatchSet};
 use serde::Serialize;
 
 use self::sweeps::{Simulator, detect};
+use crate::checks;
+use crate::incident::findings;
 
 mod sweeps;
 
@@ -59,6 +62,8 @@ pub struct Mutant {
     /// What the bug breaks.
     pub about: String,
     detector: Option<Detector>,
+    /// What a sweep has to find violated.
+    property: Option<String>,
     text: String,
 }
 
@@ -87,6 +92,14 @@ impl Detector {
             _ => None,
         }
     }
+}
+
+/// The name of a property of either kind of plan, as sweeps print it.
+fn known_property(name: &str) -> Result<String, String> {
+    let of_plan_1 = checks::Property::ALL.iter().map(|property| property.name().to_owned());
+    let of_plan_2 = findings::Property::ALL.iter().map(ToString::to_string);
+    let known = of_plan_1.chain(of_plan_2).find(|known| known.eq_ignore_ascii_case(name));
+    known.ok_or_else(|| format!("there is no property {name:?}: a sweep prints the names of those that it checks"))
 }
 
 /// The entry in the `oracle` column for a mutant that a unit test detected.
@@ -137,21 +150,24 @@ impl Mutant {
     /// Reads a patch.
     ///
     /// # Errors
-    /// If the file cannot be read, or its second line is neither empty nor a valid `sweep`, `scenarios` or `test` line.
+    /// If the file cannot be read, or its header names neither plans nor a test, or an unknown property.
     pub fn read(path: &Path) -> Result<Self, MutantsError> {
         let text = std::fs::read_to_string(path).map_err(failed(path))?;
         let name = path.file_stem().unwrap_or_default().to_string_lossy().into_owned();
         let mut lines = text.lines();
         let about = lines.next().unwrap_or_default().into();
-        let second = lines.next().unwrap_or_default();
-        let detector = Detector::read(second);
-        if detector.is_none() && !second.is_empty() && !second.starts_with("---") {
-            return Err(MutantsError::Patch(
-                name,
-                format!("its second line, {second:?}, names neither plans nor a test"),
-            ));
+        let misfit = |problem| MutantsError::Patch(name.clone(), problem);
+        let mut detector = None;
+        let mut property = None;
+        for line in lines.map(str::trim_end).take_while(|line| !line.is_empty() && !line.starts_with("---")) {
+            if let Some(named) = line.strip_prefix("violates ") {
+                property = Some(known_property(named.trim_start()).map_err(misfit)?);
+            } else if detector.is_none() {
+                let problem = || misfit(format!("its line {line:?} names neither plans, a property nor a test"));
+                detector = Some(Detector::read(line).ok_or_else(problem)?);
+            }
         }
-        Ok(Self { name, about, detector, text })
+        Ok(Self { name, about, detector, property, text })
     }
 
     /// All mutants in the repository, sorted by name.
@@ -263,11 +279,12 @@ fn attempt(trial: &Trial, mutant: &Mutant, scratch: &Path) -> Result<Option<Row>
             Detector::Scenarios(family) => ["scenarios".into(), "--family".into(), family.into()],
             Detector::Test { package, name } => return test(mutant, &changes, scratch, &package, &name),
         };
-    let simulator = |program| Simulator { program, arguments: &arguments, mutant: &mutant.name };
+    let simulator =
+        |program| Simulator { program, arguments: &arguments, mutant: &mutant.name, waited: Default::default() };
     let control = simulator(build_control(mutant, scratch)?);
     let mutated = simulator(while_patched(&changes, scratch, || build_simulator(mutant, scratch))?);
     let seeds = if mutant.name == HARMLESS { trial.seeds.min(HARMLESS_SEEDS_MAX) } else { trial.seeds };
-    let detection = detect(&mutated, &control, 0..seeds)?;
+    let detection = detect(&mutated, &control, mutant.property.as_deref(), 0..seeds)?;
     Ok(detection.map(|failure| Row { mutant: mutant.name.clone(), oracle: failure.oracle, seeds: failure.seed + 1 }))
 }
 
@@ -299,8 +316,8 @@ fn cargo(scratch: &Path, command: &str, arguments: &[&str]) -> Result<Output, Mu
         .args(arguments)
         .env("CARGO_INCREMENTAL", "1")
         .env("RUSTFLAGS", "-Awarnings")
-        // Optimising across codegen units would recompile most of them for each mutant.
-        .env("CARGO_PROFILE_MUTANT_LTO", "off")
+        // With many small units, a mutant changes few of them.
+        .env("CARGO_PROFILE_MUTANT_CODEGEN_UNITS", "256")
         .env("CARGO_PROFILE_MUTANT_DEBUG_ASSERTIONS", "false")
         .output()
         .map_err(failed(&manifest))
@@ -413,6 +430,15 @@ mod tests {
             assert!(mutant.about.len() > 10 && !mutant.about.starts_with("---"), "{}", mutant.name);
             let changes = mutant.changes(&sources).expect("the patch applies to the current sources");
             assert!(changes.iter().all(|change| change.before != change.after), "{}", mutant.name);
+        }
+    }
+
+    #[test]
+    fn every_patch_names_either_the_property_or_the_test_that_detects_it() {
+        let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+        for mutant in Mutant::all(&sources).expect("the repository has mutants") {
+            let names_test = matches!(mutant.detector, Some(Detector::Test { .. }));
+            assert_ne!(mutant.property.is_some(), names_test, "{}", mutant.name);
         }
     }
 
