@@ -40,6 +40,8 @@ mod impairment;
 mod members;
 mod membership;
 mod offers;
+#[doc(hidden)]
+pub mod ordered;
 mod record;
 mod rng;
 mod roster;
