@@ -1,10 +1,11 @@
 //! What must hold in an incident, the rules that allow an impact, and what the checks of one run have found.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fmt::{self, Display, Formatter};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use swimring_membership::ordered::OrderedMap;
 
 /// The most violations of one property that are described. The others are counted.
 const DESCRIBED_MAX: u64 = 3;
@@ -98,6 +99,8 @@ described! {
         SlowDisk: "writes and elections wait for a slow disk",
         LateVolumes: "nodes that mostly lack their volumes serve as an empty cluster, which gives way to the real one",
         SetAside: "after a restored snapshot or an operator's command, the files with the lost writes are kept and reported",
+        UnseenSnapshot: "no node notices that a restored snapshot lacks the writes from just before its crash",
+        SlowLink: "operations time out while data moves over links of less than 10 MB/s",
     }
 }
 
@@ -113,10 +116,10 @@ pub(crate) struct Findings {
     /// The first ones of each property, the earliest first.
     pub(crate) violations: Vec<Violation>,
     /// How often each property did not hold.
-    pub(crate) broken: BTreeMap<Property, u64>,
-    pub(crate) checks: BTreeMap<Property, u64>,
+    pub(crate) broken: OrderedMap<Property, u64>,
+    pub(crate) checks: OrderedMap<Property, u64>,
     /// How often each rule has allowed something.
-    pub(crate) rules: BTreeMap<Rule, u64>,
+    pub(crate) rules: OrderedMap<Rule, u64>,
     /// Keys with too many concurrent operations for the search of a linearization.
     pub(crate) undecided: BTreeSet<String>,
 }

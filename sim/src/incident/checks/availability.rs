@@ -2,7 +2,7 @@
 
 use super::circumstances::{Circumstances, Phase, is_serving};
 use super::detection::{self, Change};
-use super::slow_disks;
+use super::{limits, slow_disks};
 use crate::incident::findings::{Findings, Property, Rule};
 use crate::incident::history::{Links, NodeState, Nodes, Operation, Outcome, Process, Snapshot, Volume, overlap};
 
@@ -81,6 +81,7 @@ fn rule_for(run: &Circumstances<'_>, changes: &[Change], operation: &Operation) 
         _ if follows_change(run.settings.recovery()) && run.phases.iter().any(is_alone) => Some(Rule::Isolation),
         _ if slow_disks::may_fail(run, operation) => Some(Rule::SlowDisk),
         _ if run.has_interim_cluster(&operation.time) => Some(Rule::LateVolumes),
+        _ if limits::has_timed_out_on_slow_link(run, operation) => Some(Rule::SlowLink),
         _ => None,
     }
 }

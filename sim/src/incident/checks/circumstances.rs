@@ -28,6 +28,8 @@ pub(super) struct Circumstances<'a> {
     interim_clusters: Vec<Period>,
     /// See [`rollbacks::periods`].
     rollbacks: Vec<Period>,
+    /// See [`limits::returns_of_replaced_voters`]. A reset has its effects again in these.
+    returns_of_voters: Vec<Period>,
     /// The periods in which no link and no process changes.
     pub(super) phases: Vec<Phase>,
     pub(super) ends: Vec<ProcessEnd>,
@@ -90,12 +92,13 @@ impl<'a> Circumstances<'a> {
                 .collect(),
             interim_clusters: interim_clusters(history, &episodes),
             rollbacks: Vec::new(),
+            returns_of_voters: Vec::new(),
             episodes,
             phases,
             ends: process_ends(history, &splits),
             splits,
         };
-        Self { rollbacks: rollbacks::periods(&run), ..run }
+        Self { rollbacks: rollbacks::periods(&run), returns_of_voters: limits::returns_of_replaced_voters(&run), ..run }
     }
 
     pub(super) fn operations_of(&self, key: usize) -> impl DoubleEndedIterator<Item = (usize, &'a Operation)> + Clone {
@@ -166,7 +169,7 @@ impl<'a> Circumstances<'a> {
     }
 
     pub(super) fn may_roll_back(&self, period: &Period) -> bool {
-        self.rollbacks.iter().any(|rollback| overlap(rollback, period))
+        self.rollbacks.iter().chain(&self.returns_of_voters).any(|rollback| overlap(rollback, period))
     }
 
     /// Whether the nodes promise to keep the files with writes that the cluster has gone on without.
@@ -254,7 +257,7 @@ impl<'a> Circumstances<'a> {
 
     pub(super) fn has_given_up(&self, period: &Period) -> bool {
         let steps = self.steps_with(Command::GiveUp.word()).chain(self.steps_with(Command::ResetMajority.word()));
-        steps.flat_map(|step| &step.periods).any(|given_up| overlap(given_up, period))
+        steps.flat_map(|step| &step.periods).chain(&self.returns_of_voters).any(|given_up| overlap(given_up, period))
     }
 
     /// Also counts a command from earlier in the episode in which the period begins.

@@ -1,14 +1,18 @@
-//! Recognises the situations that the guarantees name as limits, because no node can detect them.
+//! Recognises the situations that the guarantees name as limits. No node can detect or prevent them.
 
 use std::time::Duration;
 
 use super::circumstances::{Circumstances, is_serving};
+use super::slow_disks;
 use crate::incident::anomalies::SNAPSHOT_DELAY;
-use crate::incident::history::{History, Nodes, Operation, Period, Process, Snapshot, overlap};
+use crate::incident::history::{History, NEVER, Nodes, Operation, Period, Process, Snapshot, overlap};
+use crate::incident::script::{Command, DiskAction};
 use crate::incident::settings::Settings;
 
 /// How long new nodes wait for a silent seed.
 const SEEDS_AWAITED_FOR: Duration = Duration::from_secs(30);
+/// The other nodes learn within this time how far a holder has synced its files, apart from the time of the syncs.
+const SYNC_KNOWN_WITHIN: Duration = Duration::from_millis(500);
 
 /// From when new nodes have founded a second cluster because discovery has listed too few members of the first one, to
 /// the end of the episode. Without the majority rule they report a gap, so they need no excuse.
@@ -81,4 +85,50 @@ pub(super) fn recounted_keys(run: &Circumstances<'_>, episode: &Period) -> u64 {
         Some(split.last()?.reported_lost_writes - split.first()?.reported_lost_writes)
     };
     returning.into_iter().filter_map(counted_at_leave).sum()
+}
+
+/// The episodes in which a majority of the voters that a reset has replaced serves again, cut off from the reset node.
+pub(super) fn returns_of_replaced_voters(run: &Circumstances<'_>) -> Vec<Period> {
+    let mut episodes = Vec::new();
+    for reset in run.steps_with(Command::ResetMajority.word()) {
+        for node in &reset.nodes {
+            let returns = reset.periods.iter().filter_map(|period| return_behind_cut(run.history, *node, period.end));
+            episodes.extend(returns.map(|at| run.with_episodes(&(at..at))));
+        }
+    }
+    episodes
+}
+
+fn return_behind_cut(history: &History, reset_node: usize, reset_at: Duration) -> Option<Duration> {
+    let snapshots = history.during(&(reset_at..NEVER));
+    let members = snapshots.first()?.nodes_with(|node| node.process != Process::Spare);
+    let mut unaware = &members - &snapshots[0].nodes_with(|node| node.process.exists());
+    snapshots.iter().find_map(|now| {
+        unaware.retain(|node| !now.nodes[*node].present.contains(&reset_node));
+        let running = &unaware & &now.nodes_with(|node| node.process.exists());
+        let is_majority = 2 * running.len() >= members.len();
+        (is_majority && are_cut(now, &running, &[reset_node].into())).then_some(now.at)
+    })
+}
+
+/// Whether one of these holders has crashed right after a write, and has then served from a snapshot without the others.
+pub(super) fn has_unseen_snapshot(run: &Circumstances<'_>, write: &Operation, holders: &[usize]) -> bool {
+    let known_by = write.time.end + SYNC_KNOWN_WITHIN + 2 * slow_disks::sync_time(run, &write.time);
+    let untold = write.time.start..known_by;
+    let mut crashes = run.ends_in(&untold).filter(|end| end.is_loss && holders.contains(&end.node));
+    crashes.any(|crash| {
+        let is_only_holder = |now: &&Snapshot| {
+            holders.iter().all(|holder| *holder == crash.node || !now.nodes[crash.node].present.contains(holder))
+        };
+        let back = run.history.during(&(crash.at..NEVER)).iter().find(|now| is_serving(&now.nodes[crash.node]));
+        let Some(back) = back.filter(is_only_holder) else { return false };
+        let restores = run.steps_with(DiskAction::Restored.word()).filter(|step| step.nodes.contains(&crash.node));
+        restores.flat_map(|step| &step.periods).any(|restore| overlap(restore, &(write.time.start..back.at)))
+    })
+}
+
+/// Whether an operation has waited until its deadline, while data was moving over slow links.
+pub(super) fn has_timed_out_on_slow_link(run: &Circumstances<'_>, operation: &Operation) -> bool {
+    let has_timed_out = operation.time.start + run.settings.deadline <= operation.time.end;
+    run.settings.has_slow_links && has_timed_out && !run.is_settled(&operation.time)
 }

@@ -243,7 +243,12 @@ impl<'a> Case<'a> {
         if is_only_hidden || self.is_set_aside() {
             return Some(Rule::SetAside);
         }
-        self.is_on_no_present_disk().then_some(Rule::GivenUp)
+        if self.is_on_no_present_disk() {
+            return Some(Rule::GivenUp);
+        }
+        let holders = self.run.holders_in(&self.write.time, self.key);
+        let is_unseen = holders.iter().any(|holders| limits::has_unseen_snapshot(self.run, self.write, holders));
+        is_unseen.then_some(Rule::UnseenSnapshot)
     }
 
     /// Whether a file or a later value names the write. None names a deletion, an update of a number, or an expired lock.

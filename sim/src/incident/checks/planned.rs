@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::circumstances::Circumstances;
+use super::limits;
 use crate::incident::findings::{Findings, Property};
 use crate::incident::history::{History, Operation, Outcome, Process, Snapshot};
 
@@ -12,7 +13,9 @@ pub(super) fn check(run: &Circumstances<'_>, findings: &mut Findings) {
     }
     for (number, operation) in run.history.operations.iter().enumerate() {
         let is_answered = matches!(operation.outcome, Outcome::Done | Outcome::Full);
-        let holds = is_answered || !has_caller_been_ready(run.history, operation);
+        let holds = is_answered
+            || !has_caller_been_ready(run.history, operation)
+            || limits::has_timed_out_on_slow_link(run, operation);
         findings.check(Property::PlannedChange, operation.time.start, holds, || {
             format!("{} has failed without a fault", run.history.describe(number))
         });

@@ -13,6 +13,7 @@ mod story;
 const DEFAULT: &str = "nodes 3";
 const SAVING: &str = "nodes 3 ; options --expect 3 --save /values";
 const MAJORITY: &str = "nodes 3 ; options --expect 3 --majority";
+const SYNCED: &str = "nodes 3 ; options --expect 3 --majority --save /values --save-sync";
 const ALL: &[usize] = &[N1, N2, N3];
 /// The owner of the key and the node with its copy, while all nodes are present.
 const HOLDERS: &[usize] = &[N1, N2];

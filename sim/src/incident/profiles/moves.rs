@@ -31,7 +31,8 @@ pub(super) fn draw(draft: &mut Draft, mode: Mode) {
 
 /// Returns about how many milliseconds the data of one node takes to move.
 fn add_sizes(draft: &mut Draft, nodes: usize) -> usize {
-    let link_kib = draft.pick(&[384, 512, 1_024]);
+    // Only on the fastest link must no operation time out.
+    let link_kib = draft.pick(&[384, 512, 1_024, 10_240, 10_240]);
     let disk_kib = draft.pick(&[384, 1_024, 4_096]);
     draft.add(format!("bandwidth link={link_kib}KiB/s disk={disk_kib}KiB/s"));
     let (value_kib, values) = draft.pick(&[(2, 400), (6, 250), (6, 250), (20, 120)]);

@@ -5,8 +5,6 @@ use std::time::Duration;
 use super::*;
 use crate::incident::history::Volume;
 
-const SYNCED: &str = "nodes 3 ; options --expect 3 --majority --save /values --save-sync";
-
 fn stopped() -> Story {
     Story::of(SYNCED).update(N1, "a").at(10).crash(ALL)
 }

@@ -84,3 +84,41 @@ fn only_a_node_that_has_left_during_a_partition_has_its_conflicts_counted_again(
     leave_and_return(conflict()).count_lost_writes(2).settle().assert_violates(Property::NoFalseLoss);
     leave_and_return(conflict().settle().at(20)).count_lost_writes(1).settle().assert_violates(Property::NoFalseLoss);
 }
+
+#[test]
+fn a_snapshot_goes_unseen_only_if_it_lacks_the_last_writes_and_the_other_holder_is_late() {
+    let written = || Story::of(SYNCED).update(N1, "a");
+    let lose = |story: Story, first: &[usize]| {
+        let restored = story.crash(ALL).spoil_files(&[N1]).step("disk n1 restored", &[N1]);
+        restored.start(first).settle().at(20).read(N1, "").at(60).start(&[N2]).settle()
+    };
+    lose(written(), &[N1, N3]).assert_allowed_by(Rule::UnseenSnapshot);
+    lose(written().at(1), &[N1, N3]).assert_violates(Property::Linearizable);
+    lose(written(), ALL).assert_violates(Property::Linearizable);
+}
+
+#[test]
+fn replaced_voters_serve_behind_a_cut_only_as_a_majority_that_has_not_met_the_reset_node() {
+    const REPLACED: &[usize] = &[N2, N3];
+    let reset = || Story::of(MAJORITY).at(10).crash(REPLACED).step("run majority reset", &[N1]).settle().at(30);
+    let shard = || Task::Shard { work: "queue".into(), number: 0 };
+    let run_twice = |story: Story, returning: &[usize]| {
+        story.cut(&[N1]).start(returning).serve_alone(returning).at(50).begin(N1, shard()).begin(N2, shard())
+    };
+    run_twice(reset(), REPLACED).assert_allowed_by(Rule::GivenUp);
+    run_twice(reset(), &[N2]).assert_violates(Property::RunsOnce);
+    run_twice(reset().start(REPLACED).settle().crash(REPLACED), REPLACED).assert_violates(Property::RunsOnce);
+}
+
+#[test]
+fn a_slow_link_excuses_only_timeouts_while_data_moves() {
+    let joining = |link: &str| {
+        let story = Story::of(&format!("nodes 3 ; nodes 1 spare ; bandwidth link={link}"));
+        story.update(N1, "a").at(10).start(&[N4]).at(30)
+    };
+    joining("9MiB/s").time_out(N1).assert_allowed_by(Rule::SlowLink);
+    joining("10MiB/s").time_out(N1).assert_violates(Property::PlannedChange);
+    joining("9MiB/s").fail(N1, Outcome::NotExecuted).assert_violates(Property::PlannedChange);
+    joining("9MiB/s").settle().at(40).time_out(N1).assert_violates(Property::PlannedChange);
+    joining("9MiB/s").settle().at(40).read(N1, "").assert_violates(Property::ValueSurvives);
+}

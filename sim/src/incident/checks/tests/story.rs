@@ -287,6 +287,12 @@ impl Story {
         self.answer(node, Verb::Update, None).amend(|update| update.outcome = outcome)
     }
 
+    /// An update that gets no answer by its deadline.
+    pub(super) fn time_out(self, node: usize) -> Self {
+        let deadline = self.settings.deadline;
+        self.fail(node, Outcome::Unknown).amend(|update| update.time.end = update.time.start + deadline)
+    }
+
     /// Copies all operations so far to another key with the same holders.
     pub(super) fn likewise_on_a_second_key(mut self) -> Self {
         let key = Some(self.history.keys.len());
