@@ -8,5 +8,7 @@ use std::process::ExitCode;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
+    #[cfg(any(debug_assertions, feature = "sabotage"))]
+    swimring_runtime::sabotage::activate_from_env();
     command::main()
 }

@@ -2,21 +2,30 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
+use serde_json::Value;
+
+use crate::dependencies::{cargo, tree};
 use crate::root;
 
 /// The names of `package` and of all its normal dependencies, direct and indirect.
 fn dependencies(package: &str, more: &[&str]) -> BTreeSet<String> {
-    let output = Command::new(env!("CARGO"))
-        .args(["tree", "-p", package, "-e", "normal", "--prefix", "none", "--locked"])
-        .args(more)
-        .current_dir(root())
-        .output()
-        .expect("cargo runs");
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    let text = String::from_utf8_lossy(&output.stdout).into_owned();
-    text.lines().filter_map(|line| line.split_whitespace().next()).map(str::to_owned).collect()
+    let lines = tree(&[&["--package", package, "--edges", "normal"], more].concat());
+    lines.iter().filter_map(|line| line.split_whitespace().next()).map(str::to_owned).collect()
+}
+
+/// The manifests of the workspace. Unlike a tree with all features, they need no download.
+fn manifests() -> Vec<Value> {
+    let metadata = cargo(&["metadata", "--no-deps", "--format-version", "1"]);
+    let metadata: Value = serde_json::from_str(&metadata).expect("cargo prints JSON");
+    metadata["packages"].as_array().expect("it lists packages").clone()
+}
+
+/// The direct dependencies of a package, with any features and for any system.
+fn declared_dependencies<'a>(manifests: &'a [Value], package: &str) -> BTreeSet<&'a str> {
+    let manifest = manifests.iter().find(|manifest| manifest["name"] == package).expect("it is in the workspace");
+    let declared = manifest["dependencies"].as_array().expect("it lists dependencies");
+    declared.iter().filter_map(|dependency| dependency["name"].as_str()).collect()
 }
 
 #[test]
@@ -206,8 +215,9 @@ fn crates_depend_only_on_lower_crates() {
         "swimring-sim",
         "swimring-tests",
     ];
+    let manifests = manifests();
     for (index, package) in order.iter().enumerate() {
-        let dependencies = dependencies(package, &["--all-features"]);
+        let dependencies = declared_dependencies(&manifests, package);
         for later in &order[index + 1..] {
             assert!(!dependencies.contains(*later), "{package} depends on {later}");
         }

@@ -1,6 +1,16 @@
-//! Deliberate faults, which show that the end-to-end checks can fail. They exist only in builds with the feature
-//! `sabotage`, and only the one that the variable `SABOTAGE` names is active: `stale`, `twice`, `misroute`, `clock`
-//! or `old_view`.
+//! Deliberate faults, which show that the end-to-end checks can fail. Only the `swimring` command activates one, and only
+//! if it is built with debug assertions or with the feature `sabotage`. A node in an application never does.
+
+use std::sync::OnceLock;
+
+static FAULT: OnceLock<String> = OnceLock::new();
+
+/// Activates the fault that the variable `SABOTAGE` names: `stale`, `twice`, `misroute`, `clock` or `old_view`.
+pub fn activate_from_env() {
+    if let Ok(fault) = std::env::var("SABOTAGE") {
+        FAULT.get_or_init(|| fault);
+    }
+}
 
 /// Whether a read returns the previous value.
 pub fn reads_are_stale() -> bool {
@@ -27,13 +37,6 @@ pub(crate) fn keeps_old_view(members: usize) -> bool {
     members > 3 && is_active("old_view")
 }
 
-#[cfg(feature = "sabotage")]
 fn is_active(fault: &str) -> bool {
-    static FAULT: std::sync::OnceLock<String> = std::sync::OnceLock::new();
-    FAULT.get_or_init(|| std::env::var("SABOTAGE").unwrap_or_default()) == fault
-}
-
-#[cfg(not(feature = "sabotage"))]
-const fn is_active(_fault: &str) -> bool {
-    false
+    FAULT.get().is_some_and(|active| active == fault)
 }

@@ -112,7 +112,7 @@ fn a_ca_that_some_members_do_not_accept_is_named() {
 }
 
 /// These need a build that can be told to behave wrongly, as the tests of the whole workspace have it.
-#[cfg(feature = "sabotage")]
+#[cfg(any(debug_assertions, feature = "sabotage"))]
 mod with_sabotage {
     use super::*;
 
