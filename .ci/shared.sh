@@ -23,13 +23,14 @@ slow_tests() {
     git grep --untracked -h -A1 -F '#[ignore = "slow"]' -- "${@:-*.rs}" | sed -En 's/.*fn ([a-z0-9_]+)\(.*/\1/p'
 }
 
-# run_slow_tests [PATHSPEC...]: fails unless every one of them has run and passed.
+# run_slow_tests TARGET_OPTION PATHSPEC...: fails unless every one of them has run and passed.
 run_slow_tests() {
-    local names output passed
+    local targets=$1 names output passed
+    shift
     names=$(slow_tests "$@")
     output=$(mktemp)
     # shellcheck disable=SC2086 # one argument for each name
-    cargo_test --tests --no-fail-fast -- --ignored $names | tee "$output"
+    cargo_test "$targets" --no-fail-fast -- --ignored $names | tee "$output"
     passed=$(awk '/^test result: ok/ { sum += $4 } END { print sum }' "$output")
     rm "$output"
     [ "$passed" -eq "$(wc -l <<<"$names")" ] || fail "only $passed of these slow tests have run: $names"
@@ -45,24 +46,4 @@ simulate() {
         $line || failed+=$'\n'$line
     done
     [ -z "$failed" ] || fail "failed:$failed"
-}
-
-# expect_known_failures SIMULATOR FIRST_SEED OPTION NAME:SEEDS...: fails unless exactly the seeds in `sim/plans/failing-seeds.txt` do.
-expect_known_failures() {
-    need jq jq --version
-    local simulator=$1 first=$2 option=$3 end each name summary found known wrong=
-    shift 3
-    for each; do
-        name=${each%:*}
-        end=$((first + ${each#*:}))
-        # It exits with an error for a known failure too.
-        summary=$("$simulator" sweep "$option" "$name" --seeds "$first..$end" --json) || true
-        [ "$(jq .plans <<<"$summary")" = "${each#*:}" ] || fail "the sweep of $name has not finished"
-        found=$(jq -r '.failures[] | "\(.seed) \(.oracle)"' <<<"$summary" | sort | paste -sd ,)
-        known=$(awk -v name="$name" -v first="$first" -v end="$end" '$1 == name && first <= $2 && $2 < end { print $2, $3 }' \
-            sim/plans/failing-seeds.txt | sort | paste -sd ,)
-        echo "$each: ${found:-clean}"
-        [ "$found" = "$known" ] || wrong+=$'\n'"$name: found [$found], but the list has [$known]"
-    done
-    [ -z "$wrong" ] || fail "these differ from sim/plans/failing-seeds.txt:$wrong"
 }

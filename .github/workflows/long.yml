@@ -6,7 +6,7 @@ on:
     inputs:
       groups:
         type: string
-        default: '["processes", "simulation", "builds", "mutants"]'
+        default: '["processes", "simulation", "builds", "shipping"]'
 
 permissions:
   contents: read

@@ -44,6 +44,9 @@ jobs:
     if: github.ref_type == 'tag' || github.event_name == 'workflow_dispatch'
     needs: version
     uses: ./.github/workflows/long.yml
+    with:
+      # The job `archive` takes the place of the group `shipping`.
+      groups: '["processes", "simulation", "builds"]'
 
   archive:
     needs: version

@@ -1,4 +1,4 @@
-# Looks for new faults. It has a workflow of its own, because a failure here says nothing about the last change.
+# Looks for new faults, and tests the checker and the older releases. It blocks no release, so it has a workflow of its own.
 name: Search
 
 on:
@@ -13,4 +13,4 @@ jobs:
   search:
     uses: ./.github/workflows/long.yml
     with:
-      groups: '["search"]'
+      groups: '["exploring", "mutants", "history"]'
