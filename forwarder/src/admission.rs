@@ -3,9 +3,8 @@
 //! All rules that protect a caller are checked in one place and in one order. The numbers of refused attempts are
 //! remembered too, so that a late duplicate of one does not run.
 
-use alloc::collections::BTreeMap;
-
 use swimring_membership::codec::Blob;
+use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Instance, Instant, NodeId};
 
 use crate::call::HOPS_MAX;
@@ -176,9 +175,9 @@ impl Running {
 pub struct Admission {
     me: Instance,
     limits: Limits,
-    callers: BTreeMap<Instance, Caller>,
+    callers: OrderedMap<Instance, Caller>,
     /// The running calls of each peer, from all its processes together: a peer could claim to be many processes.
-    by_peer: BTreeMap<NodeId, Running>,
+    by_peer: OrderedMap<NodeId, Running>,
     running: Running,
     pace: Pace,
     leaving: bool,
@@ -193,8 +192,8 @@ impl Admission {
         Self {
             me,
             limits,
-            callers: BTreeMap::new(),
-            by_peer: BTreeMap::new(),
+            callers: OrderedMap::new(),
+            by_peer: OrderedMap::new(),
             running: Running::default(),
             pace: Pace::default(),
             leaving: false,

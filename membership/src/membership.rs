@@ -26,7 +26,7 @@ mod suspicion;
 mod turns;
 mod updates;
 
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 
@@ -52,6 +52,7 @@ use self::suspicion::Suspicion;
 use self::updates::{LEAP_EVERY, LEAPS_AT_ONCE};
 use crate::codec::Malformed;
 use crate::event::{Event, Stats};
+use crate::ordered::OrderedMap;
 use crate::record::{InvalidProfile, Reader, RecordCache};
 use crate::rumours::{Rumours, record_update};
 use crate::timers::Timers;
@@ -178,7 +179,7 @@ pub struct Membership {
     me: LocalNode,
     roster: Roster,
     rumours: Rumours,
-    suspicions: BTreeMap<NodeId, Suspicion>,
+    suspicions: OrderedMap<NodeId, Suspicion>,
     leases: Leases,
     observer_reports: ObserverReports,
     overlay: Overlay,
@@ -226,7 +227,7 @@ impl Membership {
             me,
             roster,
             rumours: Rumours::default(),
-            suspicions: BTreeMap::new(),
+            suspicions: OrderedMap::new(),
             leases: Leases::default(),
             last_heard: LastHeard::default(),
             health: 0,

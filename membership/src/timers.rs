@@ -1,20 +1,21 @@
 //! A table of deadlines for a state machine, at most one per key.
 
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::VecDeque;
 
 use crate::Instant;
+use crate::ordered::OrderedMap;
 
 /// Deadlines by key. The driver waits for the earliest one.
 #[derive(Clone, Debug)]
 pub struct Timers<K> {
-    deadlines: BTreeMap<K, Instant>,
+    deadlines: OrderedMap<K, Instant>,
     /// Sorted, the earliest first. A deque, because most changes are near either end and move few items.
     order: VecDeque<(Instant, K)>,
 }
 
 impl<K: Ord + Copy> Default for Timers<K> {
     fn default() -> Self {
-        Self { deadlines: BTreeMap::new(), order: VecDeque::new() }
+        Self { deadlines: OrderedMap::new(), order: VecDeque::new() }
     }
 }
 

@@ -3,12 +3,13 @@
 //! Addresses outlive the members' rows, so that a partition of any length can heal. Their number is limited, and the
 //! member lost first is dropped first.
 
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 
 use super::purpose::Purpose;
 use super::{Destination, Membership, Outgoing, Timer};
+use crate::ordered::OrderedMap;
 use crate::wire::Message;
 use crate::{Instant, Member, NodeId, Peer, Rng};
 
@@ -22,13 +23,13 @@ pub(super) struct Contacts {
     /// How many rounds have passed since a seed was tried.
     rounds: usize,
     /// The member found at each seed's address. While it is there, the seed is not absent.
-    at_seeds: BTreeMap<SocketAddr, NodeId>,
+    at_seeds: OrderedMap<SocketAddr, NodeId>,
     rng: Rng,
 }
 
 impl Contacts {
     pub(super) fn new(rng: Rng) -> Self {
-        Self { lost: VecDeque::new(), rounds: 0, at_seeds: BTreeMap::new(), rng }
+        Self { lost: VecDeque::new(), rounds: 0, at_seeds: OrderedMap::new(), rng }
     }
 
     /// Adds a lost member. It is tried next.

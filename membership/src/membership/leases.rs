@@ -3,10 +3,10 @@
 //! Either the removal waits for that, or the removed member remains a *leaseholder* for so long. Then only those wait
 //! who need exclusion.
 
-use alloc::collections::BTreeSet;
 use core::time::Duration;
 
 use super::{Membership, Timer};
+use crate::ordered::OrderedSet;
 use crate::{Formats, Instant, Member, Members, NodeId, State};
 
 #[derive(Debug, Default)]
@@ -17,7 +17,7 @@ pub(super) struct Leases {
     are_holders_respected: bool,
     /// See [`Membership::enforce_suspicion_floor`].
     enforces_floor: bool,
-    holders: BTreeSet<NodeId>,
+    holders: OrderedSet<NodeId>,
 }
 
 impl Membership {

@@ -2,6 +2,7 @@
 //! child module has the rules for one subject.
 
 use serde::{Deserialize, Serialize};
+use swimring_membership::ordered::sort_by_key;
 
 pub(crate) use self::releases::infer_release;
 pub use self::survey::{Death, Difference, Survey, SurveyedMember, ViewGroup};
@@ -153,7 +154,7 @@ impl Survey {
             let cause = Problem { severity: Severity::Error, ..found.remove(at) };
             put_first(&mut found, cause, "correct the seeds first");
         }
-        found.sort_by_key(|problem| problem.severity);
+        sort_by_key(&mut found, |problem| problem.severity);
         found
     }
 

@@ -3,9 +3,9 @@
 //! It may be killed at any moment, so it hands its values over at once. If all owners stop together, they take their keys back:
 //! clients still ask, and no single node has room for all values.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
+use swimring_membership::ordered::OrderedSet;
 use swimring_membership::{Instant, NodeId, Phase};
 
 use crate::view::View;
@@ -21,8 +21,8 @@ type Process = (NodeId, u64);
 /// The other present members.
 #[derive(Debug, Default)]
 pub struct Others {
-    owners: BTreeSet<Process>,
-    draining: BTreeSet<Process>,
+    owners: OrderedSet<Process>,
+    draining: OrderedSet<Process>,
 }
 
 impl Others {
@@ -74,7 +74,7 @@ enum Stage {
 pub struct Lingering {
     stage: Stage,
     /// The members that stop too. They are no successors, even if they own keys again.
-    stopping: BTreeSet<Process>,
+    stopping: OrderedSet<Process>,
 }
 
 impl Lingering {

@@ -1,6 +1,6 @@
 //! Members that were declared dead. No node can tell whether they have crashed or are cut off, so advice has to fit both.
 
-use std::collections::BTreeSet;
+use swimring_membership::ordered::{OrderedSet, sort};
 
 use super::{DEATH_IS_NEWS_S, Death, Problem, Severity, Survey, SurveyedMember, duration, kinds, names, problem};
 use crate::eligibility::Reason;
@@ -89,8 +89,8 @@ fn have_vanished(members: &[String]) -> String {
 
 fn describe(deaths: &[&Death], severity: Severity, advice: &str) -> Problem {
     let mut members = Vec::from_iter(deaths.iter().map(|death| death.name.clone()));
-    members.sort();
-    let witnesses: BTreeSet<&String> =
+    sort(&mut members);
+    let witnesses: OrderedSet<&String> =
         deaths.iter().flat_map(|death| &death.by).filter(|by| !members.contains(by)).collect();
     let by = if witnesses.is_empty() { "the others".into() } else { names(&Vec::from_iter(witnesses)) };
     let ago = duration(deaths.iter().map(|death| death.ago_s).min().unwrap_or_default());

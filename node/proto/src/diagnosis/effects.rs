@@ -1,6 +1,6 @@
 //! Effects and messages that fail, or do not start.
 
-use std::collections::BTreeMap;
+use swimring_membership::ordered::OrderedMap;
 
 use super::{Problem, Severity, Survey, duration, kinds, problem};
 use crate::member_report::EffectReport;
@@ -17,7 +17,7 @@ struct Total<'a> {
 
 impl Survey {
     pub(super) fn troubled_effects(&self) -> Vec<Problem> {
-        let mut by_name: BTreeMap<&str, Total<'_>> = BTreeMap::new();
+        let mut by_name: OrderedMap<&str, Total<'_>> = OrderedMap::new();
         for (member, of_member) in self.reports() {
             for report in &of_member.effects {
                 let Total { counts, members } = by_name.entry(&report.name).or_default();

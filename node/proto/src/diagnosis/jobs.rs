@@ -1,6 +1,6 @@
 //! Jobs that are late, hang, have failed or are offered nowhere, and offers with one name that differ.
 
-use std::collections::BTreeMap;
+use swimring_membership::ordered::OrderedMap;
 
 use super::{Problem, Severity, Survey, duration, kinds, names, problem};
 use crate::jobs::{JobReport, Trouble, newest_reports};
@@ -34,7 +34,7 @@ impl Survey {
     }
 
     pub(super) fn differing_offers(&self) -> Vec<Problem> {
-        let mut by_work: BTreeMap<&str, BTreeMap<&str, Vec<&str>>> = BTreeMap::new();
+        let mut by_work: OrderedMap<&str, OrderedMap<&str, Vec<&str>>> = OrderedMap::new();
         for (member, work) in self.work() {
             if let Some(terms) = &work.terms {
                 by_work.entry(&work.name).or_default().entry(terms).or_default().push(member);

@@ -1,6 +1,6 @@
 //! Members that serve many more calls than comparable ones, for a minute or longer.
 
-use std::collections::BTreeMap;
+use swimring_membership::ordered::OrderedMap;
 
 use super::{Problem, Severity, Survey, SurveyedMember, kinds, problem};
 use crate::member_report::{HotKey, Load};
@@ -39,7 +39,7 @@ impl Survey {
     }
 
     pub(super) fn uneven_load(&self) -> Vec<Problem> {
-        let mut groups: BTreeMap<Group, Vec<Measured<'_>>> = BTreeMap::new();
+        let mut groups: OrderedMap<Group, Vec<Measured<'_>>> = OrderedMap::new();
         for member in &self.members {
             if let Some(load) = &member.report.load
                 && let Some(group) = Self::group_of(member, load)

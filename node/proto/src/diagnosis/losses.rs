@@ -1,7 +1,8 @@
 //! What crashes and partitions have cost: values that may be missing, values that are lost, and writes that have lost.
 
-use std::collections::BTreeSet;
 use std::net::SocketAddr;
+
+use swimring_membership::ordered::OrderedSet;
 
 use super::{DEATH_IS_NEWS_S, Problem, Severity, Survey, duration, kinds, names, problem};
 use crate::report::{DeathImpact, SetAside};
@@ -65,7 +66,7 @@ impl Survey {
     pub(super) fn lost_values(&self) -> Option<Problem> {
         let losses = self.members.iter().filter_map(|member| member.report.lost_values.as_ref());
         let ago = duration(losses.clone().map(|lost| lost.ago_s).min()?);
-        let members = Vec::from_iter(losses.flat_map(|lost| &lost.members).collect::<BTreeSet<_>>());
+        let members = Vec::from_iter(losses.flat_map(|lost| &lost.members).collect::<OrderedSet<_>>());
         let who = if members.is_empty() { "the dead members".into() } else { names(&members) };
         if self.may_lose_only_writes() {
             let text = format!("writes that only {who} had may be lost (noticed {ago} ago)");
@@ -81,7 +82,7 @@ impl Survey {
     }
 
     /// The members, and the addresses of the silent seeds, that may have missing values.
-    pub(super) fn gap_members(&self) -> BTreeSet<&String> {
+    pub(super) fn gap_members(&self) -> OrderedSet<&String> {
         self.members.iter().flat_map(|member| &member.report.gap_members).collect()
     }
 

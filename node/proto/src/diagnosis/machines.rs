@@ -1,6 +1,6 @@
 //! Problems of single machines: what a member has logged, a wrong clock, and a preset that differs.
 
-use std::collections::BTreeMap;
+use swimring_membership::ordered::OrderedMap;
 
 use super::{Problem, Severity, Survey, duration, kinds, names, problem};
 use crate::report::Finding;
@@ -20,7 +20,7 @@ const WITH_OWN_RULE: [&str; 4] = ["seed_refuses", "join_failed", "values_lost", 
 impl Survey {
     /// Findings of several members count as one problem if they have the same kind and subject.
     pub(super) fn logged_problems(&self) -> Vec<Problem> {
-        let mut by_kind_and_subject = BTreeMap::new();
+        let mut by_kind_and_subject = OrderedMap::new();
         // Only a member of 0.1.3 has no record that says whether a job still fails.
         let has_own_rule =
             |kind: &str| WITH_OWN_RULE.contains(&kind) || kind == "job_failed" && !self.has_release("0.1.3");
@@ -67,7 +67,7 @@ impl Survey {
 
     /// A node with a slower preset than the other members learns too late that they have declared it dead.
     pub(super) fn presets(&self) -> Vec<Problem> {
-        let mut by_period: BTreeMap<u64, Vec<&str>> = BTreeMap::new();
+        let mut by_period: OrderedMap<u64, Vec<&str>> = OrderedMap::new();
         for (name, report) in self.basics().filter(|(_, report)| report.probe_period_ms > 0) {
             by_period.entry(report.probe_period_ms).or_default().push(name);
         }

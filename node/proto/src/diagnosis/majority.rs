@@ -1,6 +1,6 @@
 //! Problems with the majority rule.
 
-use std::collections::BTreeSet;
+use swimring_membership::ordered::OrderedSet;
 
 use super::survey::Survey;
 use super::{Problem, Severity, kinds, names, problem};
@@ -89,7 +89,7 @@ impl Survey {
             RefusedVoters::Reset(name) => Some(name),
             RefusedVoters::SecondCluster(_) => None,
         });
-        let reset = Vec::from_iter(reset.collect::<BTreeSet<_>>());
+        let reset = Vec::from_iter(reset.collect::<OrderedSet<_>>());
         if reset.is_empty() {
             return None;
         }

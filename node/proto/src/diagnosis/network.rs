@@ -1,13 +1,12 @@
 //! Members that do not answer, and paths between members that are broken.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use swimring_membership::State;
+use swimring_membership::ordered::{OrderedMap, OrderedSet};
 
 use super::{Problem, Severity, Survey, SurveyedMember, kinds, names, problem};
 
 /// For each member, the members that cannot reach it.
-type UnreachedBy<'a> = BTreeMap<&'a str, BTreeSet<&'a str>>;
+type UnreachedBy<'a> = OrderedMap<&'a str, OrderedSet<&'a str>>;
 
 impl Survey {
     /// Whether the asking node reaches a member, but its report comes too late.

@@ -1,7 +1,6 @@
 //! Which release each member runs, and whether the cluster is mixed.
 
-use std::collections::BTreeMap;
-
+use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Formats, Phase};
 
 use super::{NO_MEMBERS, Problem, Severity, Survey, SurveyedMember, kinds, names, problem};
@@ -26,7 +25,7 @@ pub(crate) fn infer_release(member: &SurveyedMember, formats: Formats) -> Option
 
 impl Survey {
     pub(super) fn mixed_releases(&self) -> Option<Problem> {
-        let mut members_by_release: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+        let mut members_by_release: OrderedMap<&str, Vec<&str>> = OrderedMap::new();
         for (name, report) in self.reports() {
             if let Some(release) = &report.release {
                 members_by_release.entry(release).or_default().push(name);

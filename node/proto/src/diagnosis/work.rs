@@ -1,6 +1,6 @@
 //! Shards of owned work that do not stop, do not start, or fail.
 
-use std::collections::BTreeMap;
+use swimring_membership::ordered::OrderedMap;
 
 use super::{Problem, Severity, Survey, duration, kinds, names, problem};
 use crate::member_report::WorkReport;
@@ -34,7 +34,7 @@ impl Survey {
 
     /// One problem for each work, because its tasks usually fail at all members alike.
     pub(super) fn failing_work(&self) -> Vec<Problem> {
-        let mut by_work: BTreeMap<&str, Failing<'_>> = BTreeMap::new();
+        let mut by_work: OrderedMap<&str, Failing<'_>> = OrderedMap::new();
         for (member, work) in self.work().filter(|(_, work)| !work.failing.is_empty()) {
             let failing = by_work.entry(&work.name).or_default();
             failing.shards.extend(&work.failing);

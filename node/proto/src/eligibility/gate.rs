@@ -2,8 +2,7 @@
 //!
 //! The member decides itself, by the records of the others. It has these before it joins, so it never owns a key by mistake.
 
-use std::collections::BTreeSet;
-
+use swimring_membership::ordered::OrderedSet;
 use swimring_membership::{Member, Membership, NodeId};
 
 use super::Reason;
@@ -15,7 +14,7 @@ pub(crate) struct Gate {
     /// The operator accepts the end of epochs.
     is_open: bool,
     /// The other present members that follow epochs.
-    followers: BTreeSet<NodeId>,
+    followers: OrderedSet<NodeId>,
     /// It stays true while this node is cut off from all owners. After a restart, the state directory tells.
     are_epochs_on: bool,
     owns_keys: bool,

@@ -112,7 +112,7 @@ struct Cluster {
     nodes: Vec<Node>,
     in_flight: Vec<Packet>,
     /// Each list that any node has adopted.
-    chosen: BTreeMap<Edition, (Vec<Voter>, List)>,
+    chosen: OrderedMap<Edition, (Vec<Voter>, List)>,
     /// The share of messages that are lost, and of those that are doubled, in millionths.
     fault_rate: u32,
     rng: Rng,
@@ -139,7 +139,7 @@ impl Cluster {
             now,
             nodes: Vec::new(),
             in_flight: Vec::new(),
-            chosen: BTreeMap::new(),
+            chosen: OrderedMap::new(),
             fault_rate: 0,
             rng: Rng::new(seed),
         };

@@ -1,10 +1,11 @@
 //! Processes to which calls wait for a connection, until a dial shows whether there will be one.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use swimring_forwarder::Unsent;
+use swimring_membership::ordered::{OrderedMap, OrderedSet};
 use swimring_membership::{Instance, Instant, Peer};
 
 use super::interface::{Route, Target};
@@ -16,7 +17,7 @@ const FAILURE_COUNTS: Duration = Duration::from_secs(20);
 /// The awaited processes of each peer, and those that could not be connected.
 #[derive(Debug, Default)]
 pub(super) struct Awaited {
-    by_peer: BTreeMap<Peer, BTreeSet<Instance>>,
+    by_peer: OrderedMap<Peer, OrderedSet<Instance>>,
     unreached: VecDeque<(Instance, Unsent)>,
 }
 
@@ -68,7 +69,7 @@ impl Peers {
     /// Stops waiting for the processes for which `is_gone` holds.
     pub fn give_up_awaited(&mut self, is_gone: impl Fn(Instance) -> bool) {
         for awaited in self.awaited.by_peer.values_mut() {
-            let (gone, left) = std::mem::take(awaited).into_iter().partition::<BTreeSet<_>, _>(|to| is_gone(*to));
+            let (gone, left) = std::mem::take(awaited).into_iter().partition::<OrderedSet<_>, _>(|to| is_gone(*to));
             *awaited = left;
             self.awaited.unreached.extend(gone.into_iter().map(|to| (to, Unsent::Unreachable)));
         }

@@ -3,12 +3,13 @@
 //! As with shards, a node starts a task only after all members with the same plan have said that they do not run it. But it asks key
 //! by key, so a slow one holds up no other. A letter that is dropped has not run, and its sender routes it again.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
+use swimring_membership::ordered::OrderedSet;
 use swimring_membership::{Instant, NodeId, OfferId};
 use swimring_ring::KeyHash;
 
@@ -129,7 +130,7 @@ pub struct KeyTasks<L> {
     is_withdrawn: bool,
     table: Table<L>,
     /// The slots of the tasks whose keys belong to other members.
-    moved: BTreeSet<usize>,
+    moved: OrderedSet<usize>,
     fences: Fences,
     /// The fence of the tasks that start within one tick, and when that began.
     shared_fence: Option<(u64, Instant)>,
@@ -150,7 +151,7 @@ impl<L: Posted> KeyTasks<L> {
             quiet_until: None,
             is_withdrawn: false,
             table: Table::new(),
-            moved: BTreeSet::new(),
+            moved: OrderedSet::new(),
             fences: Fences::default(),
             shared_fence: None,
             actions: VecDeque::new(),
