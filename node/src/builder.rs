@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use swimring_forwarder::Limits;
@@ -400,7 +401,16 @@ impl Builder {
     ///
     /// # Errors
     /// If the identity or the token, an address, the state directory, a service, work or a setting is invalid or cannot be used.
-    pub async fn start(mut self) -> Result<Swimring, StartError> {
+    pub async fn start(self) -> Result<Swimring, StartError> {
+        self.start_boxed().await
+    }
+
+    /// Each application would otherwise compile the whole start again.
+    fn start_boxed(self) -> BoxFuture<'static, Result<Swimring, StartError>> {
+        Box::pin(self.start_layers())
+    }
+
+    async fn start_layers(mut self) -> Result<Swimring, StartError> {
         self = self.with_alarms();
         if let Some(name) = self.invalid_service {
             return Err(StartError::Service(name));

@@ -2,7 +2,6 @@
 //!
 //! The sender keeps the message as a *parcel*, and sends a slip instead. With that, the receiver fetches it in pieces.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,6 +9,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use swimring_forwarder::Outcome;
 use swimring_forwarder::wire::Scope;
+use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Instance, codec};
 use swimring_runtime::calls::{CallOptions, Calls};
 use swimring_runtime::lock::Lock;
@@ -40,7 +40,7 @@ pub(crate) struct Parcels(Arc<Lock<Shelf>>);
 
 #[derive(Default)]
 struct Shelf {
-    by_number: BTreeMap<u64, Bytes>,
+    by_number: OrderedMap<u64, Bytes>,
     last_number: u64,
 }
 
@@ -97,7 +97,7 @@ pub(crate) async fn unwrap(calls: &Arc<Calls>, received: Bytes) -> Outcome<Bytes
     let mut message = Vec::new();
     for offset in (0..slip.bytes).step_by(PIECE_BYTES) {
         let options = CallOptions::new(SERVICE, "parcel", encode(&(slip, offset)), PIECE_TIMEOUT);
-        match calls.call(options.at(slip.sender.node, Scope::Members)).await.outcome {
+        match calls.call_boxed(options.at(slip.sender.node, Scope::Members)).await.outcome {
             Outcome::Ok(piece) => message.extend_from_slice(&piece),
             failure => return failure,
         }
@@ -107,7 +107,7 @@ pub(crate) async fn unwrap(calls: &Arc<Calls>, received: Bytes) -> Outcome<Bytes
 
 /// Makes a call whose answer may be a slip.
 pub(crate) async fn ask(calls: &Arc<Calls>, options: CallOptions) -> Outcome<Bytes> {
-    match calls.call(options).await.outcome {
+    match calls.call_boxed(options).await.outcome {
         Outcome::Ok(answer) => unwrap(calls, answer).await,
         failure => failure,
     }

@@ -1,11 +1,11 @@
 //! Runs a [`Program`] on copies of its keys, without the lock of the store. Its changes are stored in one step, if nothing else has changed
 //! those keys meanwhile. Otherwise it runs again, while other commands on them wait.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Instant, Rng};
 use swimring_runtime::calls::CALL_TIMEOUT_MAX;
 use swimring_runtime::lock::Lock;
@@ -115,7 +115,7 @@ impl Runner {
     ) -> Result<Step<(Bytes, Copied, Vec<Message>)>, HandlerError> {
         let is_long = program.scripts().any(|script| script.text.len() > QUICK_TEXT_BYTES_MAX);
         let tier = if is_long { Tier::Background } else { Tier::Quick };
-        let mut attempt = Attempt { tier, seed: self.draw_seed(), refused: BTreeMap::new() };
+        let mut attempt = Attempt { tier, seed: self.draw_seed(), refused: OrderedMap::new() };
         // Scripts without keys share one key hash, and have nothing to do with each other.
         let has_keys = program.scripts().any(|script| !script.keys.is_empty());
         let _turn = if has_keys { Some(self.turns.take(program.request.hash).await) } else { None };

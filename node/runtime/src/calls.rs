@@ -20,6 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use swimring_forwarder::wire::{Frame, Refusal};
 use swimring_forwarder::{Admission, AdmissionStats, NotExecuted, Outcome, Unknown, Why};
 use swimring_membership::{Instance, NodeId, Rng};
@@ -335,11 +336,16 @@ impl Calls {
         }
     }
 
+    /// Like [`call`](Self::call), for callers outside hot paths. Their futures then contain neither its state nor its code.
+    pub fn call_boxed(self: &Arc<Self>, options: CallOptions) -> BoxFuture<'_, CallResponse> {
+        Box::pin(self.call(options))
+    }
+
     /// Makes the call in its own task, with its own stack. Handlers that call each other endlessly then reach the limit
     /// on calls in flight instead of overflowing the stack.
     fn call_in_task(self: &Arc<Self>, options: CallOptions) -> Pin<Box<dyn Future<Output = CallResponse> + Send>> {
         let calls = Arc::clone(self);
-        let task = self.tasks.spawn_to_end(async move { calls.call(options).await });
+        let task = self.tasks.spawn_to_end(async move { calls.call_boxed(options).await });
         let task = AbortOnDropHandle::new(task);
         Box::pin(async move {
             let lost = Outcome::Unknown(Unknown::Lost);

@@ -3,7 +3,7 @@
 //!
 //! The thread has its own tokio runtime, so that an application that blocks its workers does not delay probes.
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{HashMap, VecDeque};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -11,6 +11,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use quinn::Connection;
+use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Delivery, Event, Instant, NodeId, Peer};
 use swimring_proto::control::{Control, ControlEvent};
 use swimring_proto::detours::Followed;
@@ -39,6 +40,7 @@ use crate::log_event;
 use crate::losses::Losses;
 use crate::majority::MajorityState;
 use crate::publisher::{self, Behind, Publication, Published};
+use crate::spawning::spawn;
 use crate::state::State as StateDirectory;
 use crate::telemetry::event_log::EventLog;
 use crate::telemetry::metrics;
@@ -193,7 +195,7 @@ pub(crate) fn start(start: GossipStart) -> io::Result<(Gossip, ToDial)> {
         clock: Clock::new(start.system),
         port,
         inbox: inbox.downgrade(),
-        conns: BTreeMap::new(),
+        conns: OrderedMap::new(),
         dials: HashMap::new(),
         publishing,
         publisher,
@@ -239,7 +241,7 @@ struct Driver {
     port: Port,
     /// Weak, because the driver must not keep its own inbox open.
     inbox: mpsc::WeakSender<Input>,
-    conns: BTreeMap<ConnId, Conn>,
+    conns: OrderedMap<ConnId, Conn>,
     dials: HashMap<DialId, AbortHandle>,
     publishing: Publishing,
     publisher: mpsc::UnboundedSender<Publication>,
@@ -276,7 +278,7 @@ struct Driver {
 
 impl Driver {
     async fn run(mut self, mut inputs: mpsc::Receiver<Input>) {
-        let accepting = tokio::spawn(accept(self.port.clone(), self.inbox.clone(), self.log.clone()));
+        let accepting = spawn(accept(self.port.clone(), self.inbox.clone(), self.log.clone()));
         let mut store = tokio::time::interval(STORE_EVERY);
         let mut forget = tokio::time::interval(WARN_AGAIN_EVERY);
         let mut observe = tokio::time::interval(metrics::OBSERVE_EVERY);
@@ -419,7 +421,7 @@ impl Driver {
             if refusal != Refusal::Oneself && self.port.should_log(address, &refusal) {
                 log_event!(self.log, WARN, event = "handshake_refused", %address, %refusal, "refused a connection");
             }
-            tokio::spawn(async move {
+            spawn(async move {
                 let _permit = permit;
                 established.answer(&HelloReply::Refused(refusal)).await;
             });
@@ -457,7 +459,7 @@ impl Driver {
         let id = established.id;
         let connection = established.connection.clone();
         let accepted_by = established.accepted_by;
-        let task = tokio::spawn(receive(established, answer, self.inbox.clone())).abort_handle();
+        let task = spawn(receive(established, answer, self.inbox.clone())).abort_handle();
         self.conns.insert(id, Conn { connection: connection.clone(), task, streams: 0, waiting: VecDeque::new() });
         self.port.recheck_certificate(&connection, accepted_by);
     }
@@ -531,7 +533,7 @@ impl Driver {
                 let inbox = self.inbox.clone();
                 let replaces_connection = self.control.peers().replaces_connection(dial);
                 let hello = Hello { replaces_connection, ..self.control.hello(self.clock.now()) };
-                let task = tokio::spawn(dial_task(port, inbox, dial, address, expect, hello));
+                let task = spawn(dial_task(port, inbox, dial, address, expect, hello));
                 self.dials.insert(dial, task.abort_handle());
             }
             Command::Abort { dial } => {
@@ -583,7 +585,7 @@ impl Driver {
             && let Some(bytes) = conn.waiting.pop_front()
         {
             conn.streams += 1;
-            tokio::spawn(send_stream(conn.connection.clone(), id, bytes, self.inbox.clone()));
+            spawn(send_stream(conn.connection.clone(), id, bytes, self.inbox.clone()));
         }
     }
 

@@ -48,6 +48,8 @@ pub mod sabotage;
 #[cfg(unix)]
 pub mod service;
 #[cfg(unix)]
+pub mod spawning;
+#[cfg(unix)]
 mod state;
 #[cfg(unix)]
 pub mod telemetry;

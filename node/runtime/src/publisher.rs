@@ -18,6 +18,7 @@ use tokio::sync::{Notify, broadcast, mpsc, oneshot, watch};
 
 use super::keeper::KeeperSlot;
 use super::sabotage;
+use crate::spawning::spawn;
 use crate::transport::system::Clock;
 
 /// Most events that a slow listener may lag behind.
@@ -124,7 +125,7 @@ pub(crate) fn start(first: View, clock: Clock) -> io::Result<(mpsc::UnboundedSen
         };
         std::thread::Builder::new().name("swimring-views".into()).spawn(run)?;
     } else {
-        tokio::spawn(async move {
+        spawn(async move {
             while let Some(first) = receiver.recv().await {
                 publisher.publish(first, &mut receiver);
             }

@@ -3,7 +3,6 @@
 //! A service implements [`tower::Service`], so any tower layer can wrap it. An async function is enough: see
 //! [`handler`].
 
-use std::collections::BTreeMap;
 use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,6 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use swimring_forwarder::wire::Scope;
+use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Config, Instance, Instant, Membership, Name, Phase, Preset, Profile, Settings, Start};
 use swimring_proto::view::View;
 use swimring_ring::{Hashing, KeyHash, KeyHasher, Placement};
@@ -152,7 +152,7 @@ const SLOW_COST_MAX: Duration = Duration::from_secs(10);
 
 /// The services of a node, by name.
 #[derive(Clone, Default)]
-pub(crate) struct Services(Arc<BTreeMap<Arc<str>, Arc<Entry>>>);
+pub(crate) struct Services(Arc<OrderedMap<Arc<str>, Arc<Entry>>>);
 
 /// A service, and how its calls begin.
 #[doc(hidden)]
@@ -252,7 +252,7 @@ impl Entry {
 }
 
 impl Services {
-    pub(crate) fn new(mut services: BTreeMap<Arc<str>, Entry>) -> Self {
+    pub(crate) fn new(mut services: OrderedMap<Arc<str>, Entry>) -> Self {
         for (name, entry) in &mut services {
             if let Counting::Named(label) = &mut entry.counting {
                 *label = Arc::clone(name);

@@ -6,12 +6,15 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::anyhow;
+use futures_util::FutureExt;
 use http_body_util::{BodyExt, Full};
 use hyper::body::{Bytes, Incoming};
 use hyper::http::request::Builder;
 use hyper::{HeaderMap, Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use swimring::server::admin::AdminAddress;
+use swimring_runtime::spawning::spawn;
+use swimring_runtime::transport::byte_stream::ByteStream;
 use swimring_runtime::transport::socket_directory;
 
 /// A response of the admin endpoint, with its whole body.
@@ -118,11 +121,10 @@ fn explain_port(problem: io::Error) -> anyhow::Error {
     }
 }
 
-async fn send(
-    stream: impl tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin + Send + 'static,
-    request: Request<Full<Bytes>>,
-) -> anyhow::Result<Response<Incoming>> {
+async fn send(stream: impl ByteStream + 'static, request: Request<Full<Bytes>>) -> anyhow::Result<Response<Incoming>> {
+    let stream: Box<dyn ByteStream> = Box::new(stream);
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-    tokio::spawn(connection);
+    // Its errors also reach the request.
+    spawn(connection.map(drop));
     Ok(sender.send_request(request).await.map_err(Unanswered::CutOff)?)
 }

@@ -49,6 +49,7 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, CommandFactory, Parser, Subcommand};
 use clap_complete::Shell;
+use futures_util::FutureExt;
 use swimring::server::admin::AdminAddress;
 use swimring_runtime::options::numbers::{seconds, whole};
 use swimring_runtime::options::secrets;
@@ -149,8 +150,20 @@ fn write_with_timeout(write: impl FnOnce() + Send + 'static) {
 }
 
 /// A runtime for commands that only send requests to a node.
-fn client_runtime() -> Result<tokio::runtime::Runtime, Failure> {
-    tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(Failure::with(INTERNAL_ERROR))
+fn client_runtime() -> Result<ClientRuntime, Failure> {
+    let built = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    built.map(ClientRuntime).map_err(Failure::with(INTERNAL_ERROR))
+}
+
+struct ClientRuntime(tokio::runtime::Runtime);
+
+impl ClientRuntime {
+    /// Erases the type of the work, so that all commands share one instance of tokio's schedulers.
+    fn block_on<T>(&self, work: impl Future<Output = T>) -> T {
+        let mut result = None;
+        self.0.block_on(async { result = Some(work.await) }.boxed_local());
+        result.expect("the work has ended")
+    }
 }
 
 /// Signals within this time count as one: some supervisors signal both a process and its group.

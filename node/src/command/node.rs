@@ -33,6 +33,7 @@ use swimring::{Builder, StartError, Swimring, metrics};
 use swimring_runtime::host::HostSettings;
 use swimring_runtime::options::variables::UnusedVariable;
 use swimring_runtime::options::{advertise, alone};
+use swimring_runtime::spawning::spawn;
 use swimring_runtime::telemetry::event_log::EventLog;
 use swimring_runtime::transport::file_limit;
 use swimring_runtime::transport::identity_source::IdentitySource;
@@ -162,7 +163,7 @@ async fn serve(
         alone::warn_if_unintended(&EventLog::default(), args.options.expect, unused);
     }
     if let Some(host) = args.options.advertise.clone() {
-        tokio::spawn(advertise::follow(Values::from(node.clone()).host().clone(), host, args.options.listen));
+        spawn(advertise::follow(Values::from(node.clone()).host().clone(), host, args.options.listen));
     }
     let running = RunningNode { node, store, departure: Departure::default(), servers: ClientServers::new(door) };
     let RunningNode { node, departure, .. } = &running;
@@ -170,7 +171,7 @@ async fn serve(
         node.leave(GRACE).await;
         return Err(Failure::with(REFUSED)(problem));
     }
-    tokio::spawn(supervisor::report(node.clone(), departure.clone()));
+    spawn(supervisor::report(node.clone(), departure.clone()));
     // How many more signals end the process at once. After `swimring leave`, the first signal only repeats the
     // request.
     let signals_left = tokio::select! {
@@ -337,7 +338,7 @@ fn install_metrics(dropped: ErrorCounter) -> anyhow::Result<Arc<Render>> {
     let builder = PrometheusBuilder::new().set_buckets_for_metric(times, &CALL_SECONDS_BUCKETS)?;
     let handle = builder.install_recorder()?;
     let upkeep = handle.clone();
-    tokio::spawn(async move {
+    spawn(async move {
         // Aggregate the samples even if nobody reads the metrics, or they use more and more memory.
         let mut turns = tokio::time::interval(UPKEEP_EVERY);
         loop {

@@ -6,6 +6,7 @@ use swimring_runtime::host::HostSettings;
 use swimring_runtime::log_event;
 use swimring_runtime::options::variables::UnusedVariable;
 use swimring_runtime::options::{advertise, alone, secrets};
+use swimring_runtime::spawning::spawn;
 use swimring_runtime::telemetry::event_log::EventLog;
 
 use crate::{StartError, Swimring};
@@ -57,7 +58,7 @@ pub(crate) struct Follower {
 
 impl Follower {
     pub(crate) fn start(self, node: &Swimring) {
-        tokio::spawn(advertise::follow(node.host.clone(), self.option, self.listen));
+        spawn(advertise::follow(node.host.clone(), self.option, self.listen));
     }
 }
 

@@ -154,10 +154,10 @@ impl Instance {
         let is_lasting = kind == ConnectionKind::Lasting;
         let is_http2 = kind == ConnectionKind::Http2;
         let sender = match &self.near {
-            Some(application) => Sender::handshake(application.connect().await?, is_http2).await,
+            Some(application) => Sender::handshake(Box::new(application.connect().await?), is_http2).await,
             None => {
                 let tunnel = tunnel::open(node, self.process.node, has_session, is_lasting).await?;
-                Sender::handshake(tunnel, is_http2).await
+                Sender::handshake(Box::new(tunnel), is_http2).await
             }
         };
         sender.map_err(|_| Unavailable::Busy)

@@ -119,6 +119,12 @@ impl Socket for tokio_rustls::server::TlsStream<TcpStream> {
     }
 }
 
+impl Socket for Box<dyn Socket + Send> {
+    fn tcp(&self) -> &TcpStream {
+        self.as_ref().tcp()
+    }
+}
+
 impl<S: Socket> Socket for Pin<Box<TimeoutStream<S>>> {
     fn tcp(&self) -> &TcpStream {
         self.get_ref().tcp()

@@ -10,6 +10,7 @@ use futures_util::FutureExt;
 use futures_util::future::join_all;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
+use swimring_runtime::spawning::spawn;
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
@@ -181,9 +182,9 @@ async fn serve_connection(
         return;
     }
     let client = Client::new(address, tls.is_some(), is_trusted);
-    let Some(tls) = tls else { return Box::pin(serve_http(shared, stream, client, state)).await };
+    let Some(tls) = tls else { return Box::pin(serve_http(shared, Box::new(stream), client, state)).await };
     match Box::pin(tls.accept(stream)).await {
-        Ok(stream) => Box::pin(serve_http(shared, stream, client, state)).await,
+        Ok(stream) => Box::pin(serve_http(shared, Box::new(stream), client, state)).await,
         Err(HandshakeError::Plain(stream)) => {
             let mut stream = Box::new(Guarded::new(stream, state));
             _ = stream.write_all(NEEDS_TLS).await;
@@ -194,12 +195,7 @@ async fn serve_connection(
     }
 }
 
-async fn serve_http(
-    shared: Arc<Shared>,
-    stream: impl Socket + Send + 'static,
-    client: Client,
-    state: Arc<ConnectionState>,
-) {
+async fn serve_http(shared: Arc<Shared>, stream: Box<dyn Socket + Send>, client: Client, state: Arc<ConnectionState>) {
     let mut builder = http2::server();
     // Larger than the longest request head, so that the proxy can explain what is wrong with one that is a little too long.
     builder.http1().max_buf_size(2 * HEAD_BYTES_MAX).header_read_timeout(None).preserve_header_case(true);
@@ -215,7 +211,7 @@ async fn serve_http(
     };
     let mut serving = pin!(builder.serve_connection_with_upgrades(stream, service));
     // In a task of its own, so that no request has to poll these timers.
-    let mut ends = AbortOnDropHandle::new(tokio::spawn(idle_or_closed(shared, Arc::clone(&state))));
+    let mut ends = AbortOnDropHandle::new(spawn(idle_or_closed(shared, Arc::clone(&state))));
     // An error concerns only this client, which has seen it.
     tokio::select! {
         biased;

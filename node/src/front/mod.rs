@@ -29,6 +29,7 @@
 
 use std::sync::Arc;
 
+use swimring_runtime::spawning::spawn;
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -127,9 +128,9 @@ impl Front {
             application,
         });
         if let Some(application) = &shared.application {
-            tokio::spawn(Arc::clone(application).watch(node.clone()));
+            spawn(Arc::clone(application).watch(node.clone()));
         }
-        tokio::spawn(instances::follow(Arc::clone(&shared)));
+        spawn(instances::follow(Arc::clone(&shared)));
         let reporting = Arc::downgrade(&shared);
         node.on_report(move |question, report| {
             if let Some(shared) = &reporting.upgrade() {

@@ -1,7 +1,6 @@
 //! Which instance gets a request. Knows no sockets and no clock.
 
-use std::collections::BTreeMap;
-
+use swimring_membership::ordered::OrderedMap;
 use swimring_ring::{KeyHash, Ring};
 
 use super::application::Health;
@@ -32,7 +31,7 @@ pub(super) struct MemberStatus {
 #[derive(Debug)]
 pub(super) struct Routes {
     pub(super) me: NodeId,
-    pub(super) members: BTreeMap<NodeId, MemberStatus>,
+    pub(super) members: OrderedMap<NodeId, MemberStatus>,
 }
 
 /// Where a request goes.

@@ -1,12 +1,14 @@
 //! The client's end of an HTTP connection to a server, over any stream of bytes.
 
 use bytes::Bytes;
+use futures_util::FutureExt;
 use hyper::body::{Body, Incoming};
 use hyper::client::conn::{TrySendError, http1, http2};
 use hyper::rt::Executor;
 use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
-use tokio::io::{AsyncRead, AsyncWrite};
+use swimring_runtime::spawning::spawn;
+use swimring_runtime::transport::byte_stream::ByteStream;
 use tokio_util::sync::CancellationToken;
 
 use super::bodies::Upload;
@@ -27,10 +29,7 @@ pub(crate) enum Sender<B = Incoming> {
 
 impl<B: Body<Data = Bytes> + Send + Unpin + 'static> Sender<B> {
     /// Starts the task of a connection. Its errors reach the request that it carries.
-    pub(crate) async fn handshake(
-        io: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
-        is_http2: bool,
-    ) -> hyper::Result<Self> {
+    pub(crate) async fn handshake(io: Box<dyn ByteStream>, is_http2: bool) -> hyper::Result<Self> {
         if is_http2 {
             let tasks = Tasks::default();
             let mut builder = http2::Builder::new(tasks.clone());
@@ -46,7 +45,7 @@ impl<B: Body<Data = Bytes> + Send + Unpin + 'static> Sender<B> {
         let mut builder = http1::Builder::new();
         builder.max_buf_size(BUFFER_BYTES_MAX).preserve_header_case(true);
         let (sender, connection) = builder.handshake(TokioIo::new(io)).await?;
-        tokio::spawn(connection.with_upgrades());
+        spawn(connection.with_upgrades().map(drop));
         Ok(Self::Http1(sender))
     }
 
@@ -83,6 +82,6 @@ pub(crate) struct Tasks(CancellationToken);
 
 impl<F: Future<Output: Send> + Send + 'static> Executor<F> for Tasks {
     fn execute(&self, task: F) {
-        tokio::spawn(self.0.clone().run_until_cancelled_owned(task));
+        spawn(self.0.clone().run_until_cancelled_owned(task).map(drop));
     }
 }

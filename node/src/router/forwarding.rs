@@ -13,6 +13,7 @@ use swimring_membership::Backoff;
 use swimring_proto::eligibility::Reason;
 use swimring_runtime::calls::long_streams::exchanges::{Exchange, NotOpened};
 use swimring_runtime::calls::long_streams::messages::{Encoded, MessageWriter, NoMessage};
+use swimring_runtime::spawning::spawn;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
@@ -187,7 +188,7 @@ async fn receive(exchange: Exchange, body: Outgoing) -> Result<Answered, Problem
     let Exchange { peer, first: mut message, mut reader, writer, .. } = exchange;
     if !body.is_last() && matches!(Head::decode(&message.head), Some((Part::Continue, _))) {
         // The upload may outlast the response.
-        tokio::spawn(upload(body, writer));
+        spawn(upload(body, writer));
         message = reader.read().await.map_err(|_| Problem::NoAnswer)?;
     }
     match Head::decode(&message.head) {

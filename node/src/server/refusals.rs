@@ -5,6 +5,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt;
+use swimring_runtime::spawning::spawn;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::Semaphore;
 
@@ -38,7 +40,7 @@ impl Refusals {
             tokio::io::copy(&mut stream.take(REQUEST_BYTES_MAX), &mut tokio::io::sink()).await
         };
         // An error concerns only this client.
-        tokio::spawn(tokio::time::timeout(TIMEOUT, responding));
+        spawn(tokio::time::timeout(TIMEOUT, responding).map(drop));
         Ok(())
     }
 }

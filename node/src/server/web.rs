@@ -8,7 +8,10 @@ use axum::serve::Listener;
 use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::graceful::GracefulShutdown;
+use swimring_runtime::spawning::spawn;
 use swimring_runtime::telemetry::{client_places, metrics};
+use swimring_runtime::transport::byte_stream::ByteStream;
+use tokio::sync::Semaphore;
 use tokio_io_timeout::TimeoutStream;
 use tokio_util::sync::CancellationToken;
 
@@ -50,27 +53,50 @@ impl Default for WebLimits {
 
 /// Serves connections until `ending` is cancelled. Returns once all responses that were in progress are complete.
 pub async fn serve<L: Listener>(mut listener: L, router: Router, limits: WebLimits, ending: CancellationToken) {
-    let permits = client_places::open("HTTP", limits.connections_max);
-    let refusals = Refusals::new();
-    let connections = GracefulShutdown::new();
-    let mut http = http1::Builder::new();
-    http.timer(TokioTimer::new())
-        .header_read_timeout(limits.head_timeout.min(TIMEOUT_MAX))
-        .max_buf_size(BUFFER_BYTES_MAX);
+    let server = Server::new(router, limits);
     while let Some((io, _)) = ending.run_until_cancelled(listener.accept()).await {
-        let Ok(permit) = Arc::clone(&permits).try_acquire_owned() else {
+        server.admit(Box::new(io));
+    }
+    drop(listener);
+    server.connections.shutdown().await;
+}
+
+/// The connections of one listener, whatever its type.
+struct Server {
+    router: Router,
+    limits: WebLimits,
+    http: http1::Builder,
+    permits: Arc<Semaphore>,
+    refusals: Refusals,
+    connections: GracefulShutdown,
+}
+
+impl Server {
+    fn new(router: Router, limits: WebLimits) -> Self {
+        let mut http = http1::Builder::new();
+        http.timer(TokioTimer::new())
+            .header_read_timeout(limits.head_timeout.min(TIMEOUT_MAX))
+            .max_buf_size(BUFFER_BYTES_MAX);
+        let permits = client_places::open("HTTP", limits.connections_max);
+        Self { router, limits, http, permits, refusals: Refusals::new(), connections: GracefulShutdown::new() }
+    }
+
+    /// Serves a connection in a task, or refuses it.
+    fn admit(&self, io: Box<dyn ByteStream>) {
+        let Ok(permit) = Arc::clone(&self.permits).try_acquire_owned() else {
             metrics::http_refused("connections");
             // In a flood, the connection is closed without a response.
-            _ = refusals.try_send(io, TOO_MANY);
-            continue;
+            _ = self.refusals.try_send(io, TOO_MANY);
+            return;
         };
+        let limits = self.limits;
         let mut io = TimeoutStream::new(io);
         io.set_write_timeout(Some(limits.write_timeout.min(TIMEOUT_MAX)));
         let usage = Usage::new();
-        let service = usage.serve(router.clone());
-        let connection = connections.watch(http.serve_connection(TokioIo::new(Box::pin(io)), service));
-        let permits = Arc::clone(&permits);
-        tokio::spawn(async move {
+        let service = usage.serve(self.router.clone());
+        let connection = self.connections.watch(self.http.serve_connection(TokioIo::new(Box::pin(io)), service));
+        let permits = Arc::clone(&self.permits);
+        spawn(async move {
             let _permit = permit;
             // Errors are ignored, because they concern only the client of this connection.
             tokio::select! {
@@ -79,8 +105,6 @@ pub async fn serve<L: Listener>(mut listener: L, router: Router, limits: WebLimi
             }
         });
     }
-    drop(listener);
-    connections.shutdown().await;
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 //!
 //! Datagrams arrive at the beginning of a step, so that the order in which nodes take a step does not matter.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::fmt;
 use std::io::{self, IoSliceMut};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -14,6 +14,7 @@ use std::time::Duration;
 use quinn::udp::{RecvMeta, Transmit};
 use quinn::{AsyncUdpSocket, UdpPoller};
 use swimring_membership::Rng;
+use swimring_membership::ordered::OrderedMap;
 use swimring_runtime::lock::Lock;
 use swimring_runtime::transport::closed_ports::PortUnreachable;
 
@@ -50,15 +51,15 @@ fn path_of(ends: &Ends) -> Path {
 }
 
 struct State {
-    sockets: BTreeMap<SocketAddr, Arc<Inbox>>,
+    sockets: OrderedMap<SocketAddr, Arc<Inbox>>,
     links: LinkRules,
     icmp: Icmp,
-    routers: BTreeMap<IpAddr, Router>,
-    limited_links: BTreeMap<IpAddr, LimitedLink>,
+    routers: OrderedMap<IpAddr, Router>,
+    limited_links: OrderedMap<IpAddr, LimitedLink>,
     /// By sender, with headers and lost packets.
-    sent_bytes: BTreeMap<IpAddr, u64>,
+    sent_bytes: OrderedMap<IpAddr, u64>,
     /// By the time of their arrival, and then in the order in which they were sent.
-    in_flight: BTreeMap<(Duration, u64), InFlight>,
+    in_flight: OrderedMap<(Duration, u64), InFlight>,
     sent: u64,
     random: Rng,
     next_port: u16,
@@ -136,13 +137,13 @@ pub(super) struct Network(Arc<Lock<State>>);
 impl Network {
     pub(super) fn new(random: Rng, trace: Trace) -> Self {
         Self(Arc::new(Lock::new(State {
-            sockets: BTreeMap::new(),
+            sockets: OrderedMap::new(),
             links: LinkRules::new(),
             icmp: Icmp::default(),
-            routers: BTreeMap::new(),
-            limited_links: BTreeMap::new(),
-            sent_bytes: BTreeMap::new(),
-            in_flight: BTreeMap::new(),
+            routers: OrderedMap::new(),
+            limited_links: OrderedMap::new(),
+            sent_bytes: OrderedMap::new(),
+            in_flight: OrderedMap::new(),
             sent: 0,
             random,
             next_port: FREE_PORTS_FROM,

@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 use swimring_forwarder::Limits;
 use swimring_runtime::calls::Calls;
 use swimring_runtime::host::{Host, Prepared, StartError, check_syncing};
+use swimring_runtime::spawning::spawn;
 
 use crate::map::functions::Functions;
 use crate::map::running::Runner;
@@ -80,13 +81,13 @@ impl ValuesSetup {
         let calls = values.calls();
         calls.spawn(follow_releases(values.clone()));
         if let Some(store) = self.store {
-            tokio::spawn(store.clone().follow(values.clone()));
+            spawn(store.clone().follow(values.clone()));
             let runner = Runner { store: store.clone(), calls: Arc::clone(calls), functions: self.functions.clone() };
             calls.spawn(Arc::new(runner).run());
             store.change(|replica| replica.set_merger(Arc::new(self.functions)));
             calls.spawn(timers::run_timers(store.clone(), Arc::clone(calls)));
             if let Some(loaded) = self.loaded {
-                tokio::spawn(store.load(values.host().clone(), loaded));
+                spawn(store.load(values.host().clone(), loaded));
             }
         }
         values

@@ -2,11 +2,11 @@
 
 use bytes::Bytes;
 use futures_util::task::AtomicWaker;
-use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::task::Poll;
+use swimring_membership::ordered::{OrderedMap, OrderedSet};
 use swimring_runtime::lock::Lock;
 use tokio::net::TcpStream;
 use tokio::time::Instant;
@@ -35,7 +35,7 @@ pub(super) struct Clients {
     so_far: AtomicU64,
     /// The number of the [`Stage`].
     stage: AtomicU8,
-    connected: Lock<BTreeMap<u64, Arc<Client>>>,
+    connected: Lock<OrderedMap<u64, Arc<Client>>>,
 }
 
 /// What other connections can see of a client, and how they end its connection.
@@ -191,7 +191,7 @@ impl Clients {
 /// Selects clients. A field that is `None` matches any.
 #[derive(Default)]
 struct Filter {
-    ids: Option<BTreeSet<u64>>,
+    ids: Option<OrderedSet<u64>>,
     address: Option<Bytes>,
     local: Option<Bytes>,
     kind: Option<&'static str>,

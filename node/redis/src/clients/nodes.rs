@@ -1,12 +1,12 @@
 //! Commands that look at the keys of all nodes.
 
-use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
 use swimring_membership::codec::{self, Slice};
+use swimring_membership::ordered::OrderedSet;
 use swimring_proto::view::View;
 use swimring_runtime::host::CALL_TIMEOUT;
 use swimring_values::encode;
@@ -104,7 +104,7 @@ async fn all_keys(redis: &Redis, database: u8, pattern: &[u8]) -> Result<Reply, 
 }
 
 /// Some keys of all nodes from a cursor on, and the cursor to continue with.
-async fn keys(redis: &Redis, scan: Scan<'_>, from: Cursor) -> Result<(BTreeSet<Vec<u8>>, Cursor), Reply> {
+async fn keys(redis: &Redis, scan: Scan<'_>, from: Cursor) -> Result<(OrderedSet<Vec<u8>>, Cursor), Reply> {
     let request = KeysRequest::Scan(Scan { cursor: from.group, ..scan });
     let with_rank = encode(&(&request, from.rank));
     let mut pages = ask_for_pages(redis, &with_rank).await?;

@@ -70,7 +70,7 @@ pub(super) async fn run(calls: &Arc<Calls>, name: &str, database: u8, command: &
         return Ok(Reply::Integer(is_copied.into()));
     }
     let key = Bytes::copy_from_slice(tag(&command[1]));
-    match calls.call(CallOptions::new(SERVICE, key, encode(&transfer), CALL_TIMEOUT)).await.outcome {
+    match calls.call_boxed(CallOptions::new(SERVICE, key, encode(&transfer), CALL_TIMEOUT)).await.outcome {
         // An owner with 0.1.2 or earlier cannot reserve the key.
         Outcome::NotExecuted(refusal) if refusal.why() == Why::Refused(Refusal::NoService) => {
             transfer.rename(calls).await

@@ -1,7 +1,6 @@
 //! Which commands a node repeats for its clients through a failover, and the ids that let each take effect once.
 
-use std::collections::BTreeMap;
-
+use swimring_membership::ordered::OrderedMap;
 use swimring_ring::KeyHash;
 use swimring_runtime::lock::Lock;
 use swimring_values::replica::stored::receipts::WriteId;
@@ -51,7 +50,7 @@ pub(crate) struct WriteIds(Lock<InUse>);
 
 #[derive(Default)]
 struct InUse {
-    slots: BTreeMap<KeyHash, Slots>,
+    slots: OrderedMap<KeyHash, Slots>,
     last_number: u64,
 }
 

@@ -2,12 +2,11 @@
 //!
 //! The calls that leave together are a *round*. Commands wait for other tasks that are ready, and on a busy node for the [turn] of their round.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 use futures_util::future::join_all;
 use smallvec::SmallVec;
 use swimring_membership::NodeId;
+use swimring_membership::ordered::OrderedMap;
 use swimring_runtime::calls::lanes::yield_once;
 use swimring_runtime::lock::Lock;
 use swimring_values::store::Store;
@@ -62,7 +61,7 @@ pub(crate) struct Sharing {
 
 #[derive(Default)]
 struct Open {
-    calls: BTreeMap<Route, Vec<Call>>,
+    calls: OrderedMap<Route, Vec<Call>>,
     /// How often a client has added commands.
     added: usize,
 }

@@ -1,9 +1,8 @@
 //! A *program*: the scripts and commands of one client at one key hash that run as one atomic step.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 use swimring_membership::codec::Slice;
+use swimring_membership::ordered::OrderedMap;
 use swimring_runtime::service::Request;
 
 use crate::commands::parser;
@@ -51,7 +50,7 @@ impl Program {
     ) -> Option<Self> {
         let share = |argument: &Slice<'_>| request.body.slice_ref(argument.0);
         // The node may forget its scripts at any time.
-        let mut texts: BTreeMap<Bytes, Bytes> = BTreeMap::new();
+        let mut texts: OrderedMap<Bytes, Bytes> = OrderedMap::new();
         let mut steps = Vec::with_capacity(batch.commands.len());
         for command in &batch.commands {
             let text = match &**command {

@@ -2,9 +2,8 @@
 //!
 //! A key is copied when the script first uses it. Large values and collections share their memory with the store.
 
-use std::collections::BTreeMap;
-
 use smallvec::SmallVec;
+use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Instant, NodeId};
 use swimring_ring::KeyHash;
 use swimring_values::replica::stored::cells::Layout;
@@ -35,7 +34,7 @@ pub(super) struct Workspace<'a> {
     /// The store's writer for counters, as it was when the last key was copied.
     writer: Option<Writer>,
     /// By the names under which they are stored.
-    keys: BTreeMap<Vec<u8>, Key>,
+    keys: OrderedMap<Vec<u8>, Key>,
     allowance: Allowance,
 }
 
@@ -88,7 +87,7 @@ impl<'a> Workspace<'a> {
             seed: 0,
             allocate: KeyValue::new,
         });
-        Self { store, now, key_hash, copies, writer: None, keys: BTreeMap::new(), allowance: Allowance::of(limits) }
+        Self { store, now, key_hash, copies, writer: None, keys: OrderedMap::new(), allowance: Allowance::of(limits) }
     }
 
     /// Runs a command in a database. Its keys are valid, and live at the workspace's key hash.

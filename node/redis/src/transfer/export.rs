@@ -3,12 +3,13 @@
 //! That order does not depend on the members. All owners answer for a page under the same ring, so a key that moves is on exactly one.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeSet, BinaryHeap};
+use std::collections::BinaryHeap;
 
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use swimring_forwarder::wire::Scope;
 use swimring_membership::codec::{self, Blob};
+use swimring_membership::ordered::OrderedSet;
 use swimring_membership::{Instant, State};
 use swimring_ring::KeyHash;
 use swimring_runtime::calls::CallOptions;
@@ -260,7 +261,7 @@ async fn missed_members(node: &Host, expected: usize) -> Vec<String> {
 }
 
 /// The members that are considered dead, and may still come back.
-fn dead_members(node: &Host) -> BTreeSet<String> {
+fn dead_members(node: &Host) -> OrderedSet<String> {
     let view = node.view();
     let lost = node.deaths().into_iter().filter(|death| death.ago_s <= EXPECTED_FOR_S);
     let down = view.members().filter(|member| member.state == State::Down);

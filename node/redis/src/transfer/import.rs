@@ -1,11 +1,11 @@
 //! Stores a batch of values, each at its owner. Their key hashes come from their keys, so they may be from any cluster.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use swimring_forwarder::Outcome;
+use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Formats, Instant, NodeId, State, codec};
 use swimring_proto::view::View;
 use swimring_ring::KeyHash;
@@ -217,7 +217,7 @@ async fn send_missing(
     let view = node.view();
     let unix_ms = unix_ms(&node.calls().clock);
     // For each owner: one of its keys, and the numbers of its records.
-    let mut by_owner: BTreeMap<NodeId, (&[u8], Vec<usize>)> = BTreeMap::new();
+    let mut by_owner: OrderedMap<NodeId, (&[u8], Vec<usize>)> = OrderedMap::new();
     for (at, verdict) in verdicts.iter_mut().enumerate().filter(|(_, verdict)| verdict.is_none()) {
         let record = &records[at];
         let key = KeyParts::of(&record.key.0).ok_or_else(|| Failed::ForGood("a key is not valid".into()))?;
@@ -236,7 +236,7 @@ async fn send_missing(
         let body = encode(&Batch { replace, unix_ms, records: numbers.iter().map(|at| &records[*at]).collect() });
         let timeout = if body.len() > node.calls().body_bytes_max { PARCEL_TIMEOUT } else { ANSWER_TIMEOUT };
         let body = redis.common.parcels.wrap(node.calls(), body);
-        node.calls().call(CallOptions::new(SERVICE, key.to_vec(), body, timeout).idempotent(true))
+        node.calls().call_boxed(CallOptions::new(SERVICE, key.to_vec(), body, timeout).idempotent(true))
     });
     let mut failed = Failed::ring_changes();
     for ((owner, (_, numbers)), response) in by_owner.iter().zip(join_all(calls).await) {

@@ -2,7 +2,6 @@
 //!
 //! Calls are counted where they begin: in `local.rs`, `drive.rs` and `serving.rs`. Redis counts its commands, and a proxy its requests.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
@@ -10,6 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use swimring_forwarder::Outcome;
 use swimring_forwarder::wire::Scope;
+use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Formats, Instant, Member, NodeId, codec};
 use swimring_proto::link::Payload;
 use swimring_proto::load::{LoadWindow, Proxied, ProxiedCounts, SampledKey, Stride};
@@ -37,7 +37,7 @@ pub(super) struct LoadMeter {
     served: AtomicU64,
     window: Lock<LoadWindow>,
     /// The requests that this node has sent to each member as a proxy, since the last tick.
-    proxied: Lock<BTreeMap<NodeId, Proxied>>,
+    proxied: Lock<OrderedMap<NodeId, Proxied>>,
 }
 
 /// A call that the stride has picked.
@@ -175,7 +175,7 @@ impl Calls {
         let mut body = Vec::new();
         codec::encode(&counts, &mut body);
         let options = CallOptions::new(LOAD_SERVICE, "load", body, SEND_TIMEOUT).at(member, Scope::Members);
-        let outcome = self.call(options).await.outcome;
+        let outcome = self.call_boxed(options).await.outcome;
         if !matches!(outcome, Outcome::Ok(_)) {
             tracing::debug!(%member, ?outcome, "a member was not told of the requests that it has served");
         }

@@ -5,6 +5,8 @@ use std::io;
 
 use tokio::runtime::{Builder, Runtime};
 
+use crate::spawning::spawn;
+
 /// The runtime of the gossip thread, until that takes it. `None`: the current one.
 pub(super) struct DriverRuntime(Option<Runtime>);
 
@@ -22,7 +24,7 @@ impl DriverRuntime {
 
     pub(super) fn run(mut self, driver: impl Future<Output = ()> + Send + 'static) -> io::Result<()> {
         if self.0.is_none() {
-            tokio::spawn(driver);
+            spawn(driver);
             return Ok(());
         }
         let run = move || self.0.take().map(|runtime| runtime.block_on(driver));

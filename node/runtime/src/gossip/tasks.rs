@@ -14,6 +14,7 @@ use tokio::sync::mpsc;
 
 use super::{ControlRequest, Input, STREAM_TIMEOUT};
 use crate::log_event;
+use crate::spawning::spawn;
 use crate::telemetry::event_log::EventLog;
 use crate::telemetry::metrics;
 use crate::transport::endpoint::{Backlog, DialError, Established, Port};
@@ -34,7 +35,7 @@ pub(super) async fn accept(port: Port, inbox: mpsc::WeakSender<Input>, log: Even
         let port = port.clone();
         let inbox = inbox.clone();
         let log = log.clone();
-        tokio::spawn(async move {
+        spawn(async move {
             let address = incoming.remote_address();
             match port.greet(incoming).await {
                 Ok((established, node)) => {
@@ -87,7 +88,7 @@ pub(super) async fn receive(mut established: Established, answer: Option<HelloRe
             stream = connection.accept_uni() => match stream {
                 Ok(mut stream) => {
                     let inbox = inbox.clone();
-                    tokio::spawn(async move {
+                    spawn(async move {
                         let whole = stream.read_to_end(BODY_BYTES_MAX + ENVELOPE_BYTES);
                         if let Ok(Ok(bytes)) = tokio::time::timeout(STREAM_TIMEOUT, whole).await {
                             tell(&inbox, Input::Message(id, bytes)).await;

@@ -1,13 +1,14 @@
 //! Follows the view, and closes the connections for calls to members that are down or have left.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use swimring_membership::ordered::OrderedSet;
 use swimring_membership::{Instance, Peer, State};
 
 use super::Host;
 use crate::calls::{Calls, Gone};
+use crate::spawning::spawn;
 
 /// How long the connection to a member that has left is kept for its last responses.
 const LAST_RESPONSES_TIMEOUT: Duration = Duration::from_secs(2);
@@ -16,7 +17,7 @@ const LAST_RESPONSES_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) async fn follow_departures(host: Host) {
     let calls = host.calls();
     // The processes that have left, and whose timeout is running.
-    let mut leaving = BTreeSet::new();
+    let mut leaving = OrderedSet::new();
     let mut before = host.view();
     while let Some(view) = host.wait_for(|view| !std::ptr::eq(view, &*before)).await {
         calls.stop_awaiting_gone(&before, &view);
@@ -28,7 +29,7 @@ pub(super) async fn follow_departures(host: Host) {
                 calls.forget(peer, instance.life);
             } else if leaving.insert(instance) {
                 // A member that has left may still be sending its last responses. One that is down sends nothing.
-                tokio::spawn(forget_once_silent(Arc::clone(calls), peer, instance));
+                spawn(forget_once_silent(Arc::clone(calls), peer, instance));
             }
         }
     }

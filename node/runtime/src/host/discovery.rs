@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use swimring_membership::Phase;
+use swimring_membership::ordered::sort;
 use swimring_proto::eligibility::Reason;
 use swimring_proto::view::View;
 
@@ -64,7 +65,7 @@ pub(super) async fn discover(node: Host, mut seeds: Seeds, remembered: Vec<Socke
             if found.is_empty() && is_over {
                 found.clone_from(&remembered);
             }
-            found.sort();
+            sort(&mut found);
             found.dedup();
             // An empty list would make a node that has not joined yet begin a cluster of its own.
             if found != last && !found.is_empty() {

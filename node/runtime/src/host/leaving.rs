@@ -4,7 +4,7 @@ use std::sync::MutexGuard;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use futures_util::future::{OptionFuture, join4};
+use futures_util::future::{BoxFuture, OptionFuture, join4};
 use swimring_membership::{Instant, Phase};
 use swimring_proto::lingering::Others;
 use swimring_proto::shutdown::{POLL_EVERY, Shutdown, ShutdownStep, Unfinished};
@@ -53,7 +53,11 @@ impl Host {
         self.0.gossip.cordoned_since.lock()
     }
 
-    pub async fn leave(&self, grace: Duration) -> Unfinished {
+    pub fn leave(&self, grace: Duration) -> BoxFuture<'_, Unfinished> {
+        Box::pin(self.leave_within(grace))
+    }
+
+    async fn leave_within(&self, grace: Duration) -> Unfinished {
         let calls = &self.0.calls;
         let clock = self.clock();
         let mut shutdown = Shutdown::new(clock.now(), grace);

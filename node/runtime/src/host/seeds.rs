@@ -1,6 +1,5 @@
 //! Turns a node's seeds into addresses: asks the application's function for seeds, and resolves host names.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::SocketAddr;
 use std::panic::AssertUnwindSafe;
@@ -9,6 +8,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use swimring_membership::ordered::{OrderedMap, OrderedSet};
 use tokio::task::JoinSet;
 
 use super::is_seed;
@@ -37,10 +37,10 @@ pub(super) struct Seeds {
     local: SocketAddr,
     fixed: Vec<String>,
     discover: Option<Discover>,
-    discovered: BTreeSet<String>,
-    addresses: BTreeMap<String, Vec<SocketAddr>>,
+    discovered: OrderedSet<String>,
+    addresses: OrderedMap<String, Vec<SocketAddr>>,
     /// The error of each lookup that has failed last time, to log it only once.
-    failures: BTreeMap<String, String>,
+    failures: OrderedMap<String, String>,
     has_logged_limit: bool,
     lookups: JoinSet<Lookup>,
     log: EventLog,
@@ -64,9 +64,9 @@ impl Seeds {
             local,
             fixed,
             discover,
-            discovered: BTreeSet::new(),
-            addresses: BTreeMap::new(),
-            failures: BTreeMap::new(),
+            discovered: OrderedSet::new(),
+            addresses: OrderedMap::new(),
+            failures: OrderedMap::new(),
             has_logged_limit: false,
             lookups: JoinSet::new(),
             log,
@@ -166,7 +166,7 @@ impl Seeds {
     }
 
     fn replace_discovered(&mut self, mut seeds: Vec<String>) {
-        let mut seen = BTreeSet::new();
+        let mut seen = OrderedSet::new();
         seeds.retain(|seed| seen.insert(seed.clone()));
         if seeds.len() > DISCOVERED_MAX && !self.has_logged_limit {
             self.has_logged_limit = true;

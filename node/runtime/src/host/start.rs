@@ -1,6 +1,5 @@
 //! The settings of a node, and its assembly: the control plane, the data plane, and the tasks that follow both.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -8,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use swimring_forwarder::{Admission, Limits};
+use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Config, Name, NodeId, Preset, Profile, Rng, Settings, Start};
 use swimring_proto::control::Control;
 use swimring_proto::epochs::FoundValues;
@@ -30,6 +30,7 @@ use crate::gossip::{self, GossipStart};
 use crate::log_event;
 use crate::majority::MajorityState;
 use crate::service::{Entry, Services};
+use crate::spawning::spawn;
 use crate::state::{Found, State};
 use crate::telemetry::event_log::EventLog;
 use crate::telemetry::journal::Journal;
@@ -66,8 +67,8 @@ pub struct HostSettings {
     pub placement: Placement,
     pub hashing: Hashing,
     pub limits: Limits,
-    pub services: BTreeMap<Arc<str>, Entry>,
-    pub stream_services: BTreeMap<String, StreamService>,
+    pub services: OrderedMap<Arc<str>, Entry>,
+    pub stream_services: OrderedMap<String, StreamService>,
     pub system: Arc<dyn System>,
     pub journal: Journal,
     /// Writes to `journal`, unless the application fills that.
@@ -132,8 +133,8 @@ impl HostSettings {
             placement: Placement::default(),
             hashing: Hashing::default(),
             limits: Limits::default(),
-            services: BTreeMap::new(),
-            stream_services: BTreeMap::new(),
+            services: OrderedMap::new(),
+            stream_services: OrderedMap::new(),
             system: Arc::new(OperatingSystem),
             log: EventLog::writing_to(journal.clone()),
             journal,
@@ -345,15 +346,15 @@ impl Prepared {
         if has_key_tasks {
             host.calls().spawn(host.clone().report_ended_tasks());
         }
-        tokio::spawn(follow_departures(host.clone()));
-        tokio::spawn(keep_identity(host.clone()));
+        spawn(follow_departures(host.clone()));
+        spawn(keep_identity(host.clone()));
         if local.ip().is_unspecified() {
-            tokio::spawn(follow_address(host.clone()));
+            spawn(follow_address(host.clone()));
         }
         match entry {
-            Some(entry) => tokio::spawn(follow_registry(host, entry)),
-            None if has_empty_seed => tokio::spawn(await_other_node(host, remembered)),
-            None => tokio::spawn(discover(host, seeds, remembered)),
+            Some(entry) => spawn(follow_registry(host, entry)),
+            None if has_empty_seed => spawn(await_other_node(host, remembered)),
+            None => spawn(discover(host, seeds, remembered)),
         };
         Ok(started)
     }

@@ -1,10 +1,11 @@
 //! Asks the other members for their reports. `swimring_proto::survey` decides which member gets which question.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use swimring_membership::NodeId;
+use swimring_membership::ordered::{OrderedMap, sort_by, sort_by_key};
 use swimring_proto::diagnosis::{Death, Survey};
 use swimring_proto::losses::Lost;
 use swimring_proto::member_report::MemberReport;
@@ -70,7 +71,11 @@ impl Host {
     }
 
     /// Asks all members about themselves, and those that do not answer through others.
-    pub async fn survey(&self, expected: usize) -> Survey {
+    pub fn survey(&self, expected: usize) -> BoxFuture<'_, Survey> {
+        Box::pin(self.run_survey(expected))
+    }
+
+    async fn run_survey(&self, expected: usize) -> Survey {
         let question = survey::question();
         let (own, mut first) = tokio::join!(self.report(&question), self.ask_all(&question));
         let me = self.view().me().node;
@@ -110,9 +115,9 @@ impl Host {
             let by = loss.by.iter().map(ToString::to_string).collect();
             (ago_s < DEATH_REPORTED_FOR_S).then(|| Death { name: loss.name.to_string(), ago_s, by })
         });
-        let latest: BTreeMap<String, Death> = lost.map(|death| (death.name.clone(), death)).collect();
+        let latest: OrderedMap<String, Death> = lost.map(|death| (death.name.clone(), death)).collect();
         let mut deaths: Vec<Death> = latest.into_values().collect();
-        deaths.sort_by_key(|death| death.ago_s);
+        sort_by_key(&mut deaths, |death| death.ago_s);
         deaths
     }
 
@@ -143,7 +148,7 @@ impl Host {
             let name = view.member(id).map(|member| member.record.profile().name.to_string());
             reports.extend(name.zip(report.basics.and_then(|basics| basics.key)));
         }
-        reports.sort_by(|one, other| one.0.cmp(&other.0));
+        sort_by(&mut reports, |one, other| one.0.cmp(&other.0));
         reports
     }
 }

@@ -4,6 +4,7 @@
 use std::io;
 use std::net::SocketAddr;
 
+use swimring_membership::ordered::sort;
 use swimring_membership::{Name, Profile};
 use swimring_proto::link::LinkLimits;
 
@@ -65,7 +66,7 @@ impl HostSettings {
 
     pub(super) fn profile(&self, name: Name, gossip: SocketAddr, calls: SocketAddr) -> Profile {
         let mut tags = self.tags.clone();
-        tags.sort();
+        sort(&mut tags);
         Profile { name, gossip, calls, zone: self.zone.clone(), weight: self.weight, tags }
     }
 

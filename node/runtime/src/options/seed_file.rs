@@ -1,9 +1,10 @@
 //! The file of `--seed-file`: seeds separated by line breaks, commas or spaces, and comments after `#`.
 
-use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
+
+use swimring_membership::ordered::OrderedSet;
 
 use super::meaning::is_placeholder;
 use super::parsers::seeds_in;
@@ -33,7 +34,7 @@ pub(super) struct SeedFile {
 #[derive(PartialEq, Debug, Default)]
 struct Parsed {
     seeds: Vec<String>,
-    bad_lines: BTreeSet<usize>,
+    bad_lines: OrderedSet<usize>,
 }
 
 impl SeedFile {

@@ -19,7 +19,7 @@ impl EventLog {
         Self(Some(journal))
     }
 
-    pub fn write(&self, level: Level, fill: impl FnOnce(&mut Line)) {
+    pub fn write(&self, level: Level, fill: &mut dyn FnMut(&mut Line)) {
         let Some(journal) = &self.0 else { return };
         let mut line = Line::default();
         fill(&mut line);
@@ -36,7 +36,7 @@ pub struct Line {
 }
 
 impl Line {
-    pub fn add(&mut self, name: &str, value: impl Display) {
+    pub fn add(&mut self, name: &str, value: &dyn Display) {
         match name {
             "message" => self.entry.text = value.to_string(),
             "event" => self.entry.event = value.to_string(),
@@ -87,11 +87,11 @@ macro_rules! log_event {
         $crate::log_event!(@add $line $name = format_args!("{:?}", $name), $($rest)+)
     };
     (@add $line:ident $($message:tt)+) => {
-        $line.add("message", format_args!($($message)+))
+        $line.add("message", &format_args!($($message)+))
     };
     ($log:expr, $level:ident, $($fields:tt)+) => {{
         ::tracing::event!(::tracing::Level::$level, $($fields)+);
-        $log.write(::tracing::Level::$level, |line| $crate::log_event!(@add line $($fields)+));
+        $log.write(::tracing::Level::$level, &mut |line| $crate::log_event!(@add line $($fields)+));
     }};
 }
 

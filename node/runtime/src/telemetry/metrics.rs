@@ -4,13 +4,13 @@
 
 mod table;
 
-use std::collections::BTreeMap;
 use std::sync::{PoisonError, RwLock};
 use std::time::Duration;
 
 use metrics::{Histogram, counter, gauge, histogram};
 use swimring_forwarder::wire::Refusal as CallRefusal;
 use swimring_forwarder::{AdmissionStats, Outcome, Remembered, Running, Unsent, Why};
+use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Roster, State, Stats};
 use swimring_proto::hello::{Class, Refusal};
 use swimring_proto::member_report::EffectReport;
@@ -153,12 +153,12 @@ struct LabelledHistogram {
     name: &'static str,
     label: &'static str,
     values: LabelValues,
-    known: RwLock<BTreeMap<String, Histogram>>,
+    known: RwLock<OrderedMap<String, Histogram>>,
 }
 
 impl LabelledHistogram {
     const fn new(name: &'static str, label: &'static str) -> Self {
-        Self { name, label, values: LabelValues::new(), known: RwLock::new(BTreeMap::new()) }
+        Self { name, label, values: LabelValues::new(), known: RwLock::new(OrderedMap::new()) }
     }
 
     fn record(&self, value: &str, took: Duration) {
@@ -250,7 +250,7 @@ const fn why_name(why: Why) -> &'static str {
 
 /// The totals at the last update. Only the growth is added to a counter, so that several nodes in one process add up.
 #[derive(Debug, Default)]
-pub(crate) struct ReportedTotals(BTreeMap<&'static str, u64>);
+pub(crate) struct ReportedTotals(OrderedMap<&'static str, u64>);
 
 impl ReportedTotals {
     /// Returns how much a total has grown since the last update.

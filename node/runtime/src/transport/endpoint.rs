@@ -25,6 +25,7 @@ use super::socket_watch::SocketWatch;
 use super::system::{Clock, Socket, System};
 use super::tls::{Tls, certified};
 use crate::lock::Lock;
+use crate::spawning::spawn;
 use crate::telemetry::log_dedup::Once;
 use crate::telemetry::metrics;
 use crate::transport::handshake_limiter::{Decision, HandshakeLimiter, HandshakePermit};
@@ -155,7 +156,7 @@ impl Port {
         let weak = Arc::downgrade(&endpoint);
         let watch =
             SocketWatch { class, address, ids, relay, closed_ports, system: Arc::clone(system), endpoint: weak };
-        tokio::spawn(watch.run(failure));
+        spawn(watch.run(failure));
         let clock = Clock::new(Arc::clone(system));
         let keep_alive = KeepAlive { port: address.port(), runtime };
         Ok(Self { class, endpoint, tls, clock, log_dedup: Arc::default(), fingerprint: keys.fingerprint, keep_alive })

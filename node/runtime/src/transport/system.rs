@@ -7,6 +7,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use futures_util::FutureExt;
 use quinn::{AsyncUdpSocket, Runtime};
 use rustix::time::{ClockId, clock_gettime};
 use swimring_membership::Instant;
@@ -234,7 +235,9 @@ pub fn spawn_blocking<T: Send + 'static>(
     runtime: &Handle,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> JoinHandle<T> {
-    if has_threads { runtime.spawn_blocking(work) } else { runtime.spawn(async { work() }) }
+    // Boxed, so that tokio's code exists once for each type of result.
+    let work: Box<dyn FnOnce() -> T + Send> = Box::new(work);
+    if has_threads { runtime.spawn_blocking(work) } else { runtime.spawn(async { work() }.boxed()) }
 }
 
 /// How often a wait checks the clock.

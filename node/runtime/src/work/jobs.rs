@@ -1,6 +1,5 @@
 //! Exchanges the records of jobs with the keepers, and stores them in the state directory. A cluster without jobs sends nothing.
 
-use std::collections::BTreeSet;
 use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use swimring_forwarder::wire::Scope;
 use swimring_membership::Instance;
+use swimring_membership::ordered::OrderedSet;
 use swimring_proto::jobs::{Board, Exchange, JobId, JobReport, Keepers, Record, Trouble};
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
@@ -151,7 +151,7 @@ impl Jobs {
     async fn exchange(self: Arc<Self>, host: Host, keeper: Instance, request: Exchange) {
         let options =
             CallOptions::new(SERVICE, "jobs", encode(&request), QUESTION_TIMEOUT).at(keeper.node, Scope::Members);
-        let body = host.calls().call(options).await.into_result().ok();
+        let body = host.calls().call_boxed(options).await.into_result().ok();
         let mut response: Option<Exchange> = body.and_then(|body| serde_json::from_slice(&body).ok());
         if let Some(response) = &mut response {
             self.merge(std::mem::take(&mut response.records));
@@ -182,10 +182,10 @@ impl Jobs {
 
     async fn set_gauges(&self, host: &Host) {
         self.wait_for(|state| state.board.changes() > 0).await;
-        let mut shown = BTreeSet::<String>::new();
+        let mut shown = OrderedSet::<String>::new();
         loop {
             let reports = self.kept_reports(host);
-            let names = BTreeSet::from_iter(reports.iter().map(|job| job.name.clone()));
+            let names = OrderedSet::from_iter(reports.iter().map(|job| job.name.clone()));
             // A gauge cannot be removed.
             let forgotten =
                 shown.difference(&names).map(|name| JobReport { name: name.clone(), ..JobReport::default() });

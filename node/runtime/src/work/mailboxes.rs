@@ -1,10 +1,10 @@
 //! The mailboxes of the shards of one work.
 
-use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::sync::{Arc, Weak};
 
 use swimring_membership::Instant;
+use swimring_membership::ordered::OrderedMap;
 use swimring_proto::work::Progress;
 use swimring_proto::work::keys::TaskLimits;
 use swimring_proto::work::mailbox::{Mailbox, Next};
@@ -17,7 +17,7 @@ use super::shards::ShardId;
 use crate::lock::Lock;
 
 #[derive(Default)]
-pub struct ShardMailboxes(Lock<BTreeMap<ShardId, Weak<ShardInbox>>>);
+pub struct ShardMailboxes(Lock<OrderedMap<ShardId, Weak<ShardInbox>>>);
 
 /// The letters of one shard's task.
 pub struct ShardInbox {

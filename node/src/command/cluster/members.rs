@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use swimring::proto::diagnosis::{Problem, duration};
 use swimring::server::overview::MemberStatus;
+use swimring_membership::ordered::sort_by_key;
 use swimring_runtime::options::numbers::readable;
 
 use super::MEMBERS_MAX;
@@ -70,7 +71,7 @@ pub(super) fn table(members: &[MemberStatus], problems: &[Problem], earlier: Opt
         rows.push(Row { member, counts });
     }
     if rows.len() > MEMBERS_MAX {
-        rows.sort_by_key(Row::rank);
+        sort_by_key(&mut rows, Row::rank);
     }
     let has_rates = earlier.is_some();
     let mut rows: Vec<_> = rows.iter().map(|row| row.cells(has_rates)).collect();

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use swimring_membership::ordered::sort_by_key;
 use swimring_proto::diagnosis::shard_ranges;
 use swimring_proto::member_report::{MemberReport, WorkReport};
 
@@ -38,7 +39,7 @@ pub(super) fn table<'a>(reports: impl IntoIterator<Item = (&'a String, &'a Membe
         parts.extend(of_work);
     }
     if parts.len() > MEMBERS_MAX {
-        parts.sort_by_key(|part| !is_unsettled(part.work));
+        sort_by_key(&mut parts, |part| !is_unsettled(part.work));
     }
     let rows: Vec<_> = parts.iter().map(row).collect();
     [String::new()].into_iter().chain(lines(COLUMNS, &rows)).collect()

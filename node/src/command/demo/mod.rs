@@ -20,6 +20,7 @@ use swimring::membership::Rng;
 use swimring::server::admin::MemberLine;
 use swimring::system::{OperatingSystem, System};
 use swimring_runtime::options::numbers::{seconds, whole};
+use swimring_runtime::spawning::spawn;
 
 use self::children::Cluster;
 use self::load::Load;
@@ -100,7 +101,7 @@ async fn run_story(args: &DemoArgs) -> anyhow::Result<Report> {
     let load = Arc::new(Load::new(cluster.live()));
     let span = Duration::from_secs(args.seconds);
     let running = load::start(&load, workers_max, rate, span);
-    let watching = tokio::spawn(show_progress(screen.clone(), Arc::clone(&load), span));
+    let watching = spawn(show_progress(screen.clone(), Arc::clone(&load), span));
     let mut draws = draws();
     // After a fifth of the time, one process is killed; then one leaves, and one joins.
     tokio::time::sleep(span / 5).await;

@@ -13,6 +13,7 @@ use swimring_runtime::options::given::{Given, Setting, Source};
 use swimring_runtime::options::parsers::{address, switch};
 use swimring_runtime::options::row::Form;
 use swimring_runtime::options::table::{LogFormat, ROWS};
+use swimring_runtime::spawning::spawn;
 use tokio::process::Command;
 
 use super::logs;
@@ -155,7 +156,7 @@ impl Launcher {
         let log = process.stderr.take().context("the log of a node is piped")?;
         match ChildNode::of(process).await {
             Ok(node) => {
-                tokio::spawn(logs::show(log, node.name().to_owned(), self.screen.clone(), self.is_json));
+                spawn(logs::show(log, node.name().to_owned(), self.screen.clone(), self.is_json));
                 Ok(node)
             }
             Err(problem) => Err(logs::last_error(log).await.map_or(problem, anyhow::Error::msg)),

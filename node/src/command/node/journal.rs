@@ -25,10 +25,10 @@ struct Fields<'a>(&'a mut Line);
 
 impl Visit for Fields<'_> {
     fn record_str(&mut self, field: &Field, value: &str) {
-        self.0.add(field.name(), value);
+        self.0.add(field.name(), &value);
     }
 
     fn record_debug(&mut self, field: &Field, value: &dyn Debug) {
-        self.0.add(field.name(), format_args!("{value:?}"));
+        self.0.add(field.name(), &format_args!("{value:?}"));
     }
 }

@@ -9,6 +9,7 @@ use hyper::upgrade::OnUpgrade;
 use hyper::{Method, Request, Response, StatusCode, Version};
 use hyper_util::rt::TokioIo;
 use swimring_membership::Formats;
+use swimring_runtime::spawning::spawn;
 use tokio::io::AsyncReadExt;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -113,7 +114,7 @@ impl Wrapped {
         let owner = connection.owner;
         let ending = self.ending(key, owner);
         let drain = self.drain;
-        tokio::spawn(async move {
+        spawn(async move {
             let _open = (connection, permit);
             if let (Ok(client), Ok(handler)) = tokio::join!(client.upgrade, handler) {
                 websocket::relay(TokioIo::new(client), TokioIo::new(handler), ending, drain).await;
@@ -165,7 +166,7 @@ impl Wrapped {
             heads::pack_client(context, request.headers_mut());
         }
         let is_http2 = request.version() == Version::HTTP_2;
-        let sender = Sender::handshake(ReadToEnd::new(io), is_http2).await.map_err(|_| Problem::Busy)?;
+        let sender = Sender::handshake(Box::new(ReadToEnd::new(io)), is_http2).await.map_err(|_| Problem::Busy)?;
         let mut connection = Connection { owner, sender: None };
         let sent = connection.sender.insert(sender).send(request).await;
         match sent {

@@ -4,6 +4,8 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use swimring_runtime::spawning::spawn;
+
 use super::{Admin, AdminAddress, Render};
 use crate::server::readiness::Departure;
 use crate::{Builder, Swimring};
@@ -92,7 +94,7 @@ impl AdminSettings {
             AdminAddress::Tcp(_) => tracing::info!(%address, token = %token.display(), "the admin endpoint is open"),
         }
         let node = node.clone();
-        tokio::spawn(async move {
+        spawn(async move {
             node.ended().await;
             departure.over.cancel();
         });

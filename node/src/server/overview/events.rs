@@ -6,6 +6,7 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::{Query, State};
 use serde::{Deserialize, Serialize};
+use swimring_membership::ordered::sort_by_key;
 use swimring_proto::report::Entry;
 use swimring_runtime::host::timestamp;
 use swimring_runtime::telemetry::journal::unix_ms;
@@ -65,7 +66,7 @@ pub(super) async fn serve(
     let _turn = overviews.turn.lock().await;
     // Fetches earlier entries too, to recognise new ones that only repeat them.
     let mut entries = overviews.node.host.entries(after.saturating_sub(NOTICED_WITHIN_MS)).await;
-    entries.sort_by_key(|(_, entry)| entry.at_ms);
+    sort_by_key(&mut entries, |(_, entry)| entry.at_ms);
     let next = entries.last().map_or(after, |(_, entry)| entry.at_ms.max(after));
     for (_, entry) in entries.iter_mut().filter(|(_, entry)| entry.event == "join_succeeded") {
         entry.event = "joined".into();

@@ -8,6 +8,7 @@ use axum::extract::{RawQuery, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use serde::{Deserialize, Serialize};
+use swimring_membership::ordered::sort_by;
 use swimring_membership::{Name, NodeId};
 use swimring_ring::{Ring, RingMember};
 
@@ -98,6 +99,6 @@ pub(super) async fn serve(State(overviews): State<Overviews>, RawQuery(query): R
         after: shares_after.get(&id).copied().unwrap_or_default(),
     });
     let mut owners: Vec<PlannedShare> = shares.collect();
-    owners.sort_by(|one, other| one.name.cmp(&other.name));
+    sort_by(&mut owners, |one, other| one.name.cmp(&other.name));
     Json(Plan { moved: moved as f64 / f64::from(before.arcs()), owners }).into_response()
 }

@@ -1,10 +1,11 @@
 //! What a run has cost its callers: who was not served, for how long, and what is lost.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fmt::{self, Display, Formatter};
 use std::time::Duration;
 
 use serde::Serialize;
+use swimring_membership::ordered::{OrderedMap, sort_by_key};
 use swimring_proto::diagnosis::names;
 
 use super::history::{History, NEVER, Nodes, Operation, Period, Run, Task};
@@ -139,10 +140,10 @@ impl Cost {
 /// The time in which these callers together, or those of one node, had an outage.
 fn unavailable(operations: &[&Operation]) -> Duration {
     let mut by_node = operations.to_vec();
-    by_node.sort_by_key(|operation| operation.node);
+    sort_by_key(&mut by_node, |operation| operation.node);
     let groups = by_node.chunk_by(|one, next| one.node == next.node).chain([operations]);
     let mut outages = Vec::from_iter(groups.flat_map(outages));
-    outages.sort_by_key(|outage| outage.start);
+    sort_by_key(&mut outages, |outage| outage.start);
     let mut counted_until = Duration::ZERO;
     let mut total = Duration::ZERO;
     for outage in outages {
@@ -208,8 +209,8 @@ fn describe(history: &History, callers: &Nodes) -> String {
     }
 }
 
-pub fn runs_by_task(history: &History) -> BTreeMap<&Task, Vec<&Run>> {
-    let mut by_task = BTreeMap::<_, Vec<_>>::new();
+pub fn runs_by_task(history: &History) -> OrderedMap<&Task, Vec<&Run>> {
+    let mut by_task = OrderedMap::<_, Vec<_>>::new();
     for run in &history.runs {
         by_task.entry(&run.task).or_default().push(run);
     }
@@ -224,15 +225,15 @@ fn active_parts(history: &History, run: &Run) -> impl Iterator<Item = Period> {
     parts.filter(|part| part.start + 2 * QUIET_STEP < part.end)
 }
 
-fn by_work(history: &History, runs: &BTreeMap<&Task, Vec<&Run>>) -> Vec<WorkImpact> {
-    let mut by_name = BTreeMap::new();
+fn by_work(history: &History, runs: &OrderedMap<&Task, Vec<&Run>>) -> Vec<WorkImpact> {
+    let mut by_name = OrderedMap::new();
     for (task, runs) in runs {
         let Task::Shard { work, .. } = task else { continue };
         let mut covered_until = Duration::ZERO;
         let mut idle = Duration::ZERO;
         let mut is_doubled = false;
         let mut parts = Vec::from_iter(runs.iter().flat_map(|run| active_parts(history, run)));
-        parts.sort_by_key(|part| part.start);
+        sort_by_key(&mut parts, |part| part.start);
         for part in parts {
             idle = idle.max(part.start.saturating_sub(covered_until));
             is_doubled |= part.start < covered_until;

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use swimring_forwarder::wire::Scope;
 use swimring_membership::Formats;
 use swimring_membership::codec::{self, Slice};
+use swimring_membership::ordered::sort_by;
 use swimring_runtime::calls::CallOptions;
 use swimring_runtime::host::CALL_TIMEOUT;
 use swimring_runtime::service::{Entry, Request, ServiceError, handler};
@@ -82,12 +83,14 @@ impl Values {
         let owners = view.ring().members().iter().filter(|member| member.weight > 0).map(|member| member.id);
         let options = CallOptions::new(SERVICE, "effects", encode(&name), CALL_TIMEOUT).idempotent(true);
         let ask = async |owner| {
-            let body = calls.call(options.clone().at(owner, Scope::Members)).await.into_result()?;
+            let body = calls.call_boxed(options.clone().at(owner, Scope::Members)).await.into_result()?;
             codec::decode_long::<Vec<FailedEffect>>(&body).map_err(|_| CallError::Undecodable)
         };
         let mut effects = try_join_all(owners.filter(has_effects).map(ask)).await?.concat();
         // Retrying them in this order keeps the order of each sender's messages.
-        effects.sort_by(|one, other| (&one.map, &one.key, one.number).cmp(&(&other.map, &other.key, other.number)));
+        sort_by(&mut effects, |one, other| {
+            (&one.map, &one.key, one.number).cmp(&(&other.map, &other.key, other.number))
+        });
         Ok(effects)
     }
 

@@ -2,8 +2,6 @@
 //!
 //! A page is a range of groups of the ring. All owners answer for it under the same ring, so a key that moves is on exactly one page.
 
-use std::collections::BTreeSet;
-
 use futures_util::future::join_all;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -11,6 +9,7 @@ use swimring_forwarder::Why;
 use swimring_forwarder::wire::{Refusal, Scope};
 use swimring_membership::Instant;
 use swimring_membership::codec::{self, Blob, Slice};
+use swimring_membership::ordered::OrderedSet;
 use swimring_runtime::calls::CallOptions;
 use swimring_runtime::calls::retries::is_transient;
 use swimring_runtime::service::{Entry, Request, ServiceError, handler};
@@ -132,7 +131,7 @@ async fn list(store: &Store, question: &Question<'_>) -> Option<Listing> {
     Some(listing)
 }
 
-fn keys_in<'a>(replica: &'a Replica, now: Instant, map: &str, group: u16) -> BTreeSet<&'a [u8]> {
+fn keys_in<'a>(replica: &'a Replica, now: Instant, map: &str, group: u16) -> OrderedSet<&'a [u8]> {
     let served =
         replica.entries().group(group.into()).iter().filter(|entry| replica.access(entry.place()) == Access::Served);
     let keys = served.filter_map(|entry| {
@@ -165,7 +164,7 @@ impl RawMap {
             let options =
                 CallOptions::new(SERVICE, "keys", question, deadline.since(calls.clock.now())).idempotent(true);
             let responses =
-                join_all(owners.iter().map(|owner| calls.call(options.clone().at(*owner, Scope::Members)))).await;
+                join_all(owners.iter().map(|owner| calls.call_boxed(options.clone().at(*owner, Scope::Members)))).await;
             let mut error = self.explained(if owners.is_empty() { Why::NoOwner } else { Refusal::NotOwner.into() });
             let mut listings = Vec::new();
             for response in responses {

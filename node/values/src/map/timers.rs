@@ -54,7 +54,8 @@ pub(crate) async fn run_timers(store: Store, calls: Arc<Calls>) {
 async fn run(calls: &Arc<Calls>, stored_key: Vec<u8>) -> Option<(String, &'static str)> {
     let (map, key) = split_key(&stored_key)?;
     let operation = encode(&Operation { map, copies: CopyPolicy::before(0), ttl_ms: None, action: Action::RunTimer });
-    let body = calls.call(CallOptions::new(SERVICE, key.to_vec(), operation, CALL_TIMEOUT)).await.into_result().ok()?;
+    let body =
+        calls.call_boxed(CallOptions::new(SERVICE, key.to_vec(), operation, CALL_TIMEOUT)).await.into_result().ok()?;
     match reply(&body).ok()? {
         Reply::Failed(failure) => Some((map.into(), failure.summary())),
         Reply::Full => Some((map.into(), "the store is full")),

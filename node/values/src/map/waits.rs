@@ -1,7 +1,6 @@
 //! Waits for a value: asks its owner, and again after each change. Equal waits of one node share a task.
 
 use std::borrow::Borrow;
-use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
@@ -13,6 +12,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use swimring_forwarder::Why;
 use swimring_membership::codec::Slice;
+use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Instant, NodeId};
 use swimring_runtime::calls::CallOptions;
 use swimring_runtime::calls::retries::is_transient;
@@ -39,7 +39,7 @@ type Ended = (u64, Result<Bytes, MapError>);
 
 /// The waits of one node.
 pub(crate) struct Waits {
-    running: Lock<BTreeMap<Question, broadcast::Sender<Ended>>>,
+    running: Lock<OrderedMap<Question, broadcast::Sender<Ended>>>,
     questions_so_far: AtomicU64,
     /// Chosen by the owner, so that a dead one delays few waits for others.
     questions: [Semaphore; 64],
@@ -142,7 +142,7 @@ impl RawMap {
             let owner = self.values.host().owner(&options.payload.key).map_or(0, |owner| owner.to_u128() as usize);
             let permit = waits.questions[owner % waits.questions.len()].acquire().await;
             let number = waits.questions_so_far.fetch_add(1, Ordering::SeqCst);
-            let response = calls.call(CallOptions { timeout: CALL_TIMEOUT, ..options.clone() }).await;
+            let response = calls.call_boxed(CallOptions { timeout: CALL_TIMEOUT, ..options.clone() }).await;
             if !is_transient(&response) {
                 let owner = response.owner;
                 return ((number, response.into_result().map_err(MapError::Call)), owner);

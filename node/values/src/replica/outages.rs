@@ -2,10 +2,10 @@
 //! a partition all follow from it. It knows no messages and no files.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use swimring_membership::ordered::{OrderedMap, OrderedSet};
 use swimring_membership::{Instance, Instant, Name, NodeId};
 use swimring_proto::member_report::LostValues;
 use swimring_proto::report::DeathImpact;
@@ -30,7 +30,7 @@ mod trouble;
 #[derive(Debug)]
 pub(super) struct Outages {
     me: Instance,
-    contacts: BTreeMap<NodeId, Contact>,
+    contacts: OrderedMap<NodeId, Contact>,
     /// The lost processes that were ejected, and never cut off. They have acknowledged no write that waits for copies.
     merely_ejected: Vec<Instance>,
     trouble: Trouble,
@@ -75,7 +75,7 @@ impl Outages {
     pub(super) fn new(me: Instance) -> Self {
         Self {
             me,
-            contacts: BTreeMap::new(),
+            contacts: OrderedMap::new(),
             merely_ejected: Vec::new(),
             trouble: Trouble::default(),
             gaps: Gaps::default(),
@@ -294,7 +294,7 @@ impl Outages {
         self.recent_losses.report(now, copies)
     }
 
-    pub(super) fn poll_lost_values(&mut self, copies: u8) -> Option<BTreeSet<String>> {
+    pub(super) fn poll_lost_values(&mut self, copies: u8) -> Option<OrderedSet<String>> {
         self.recent_losses.poll_unlogged(copies)
     }
 

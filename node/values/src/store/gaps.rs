@@ -104,7 +104,7 @@ impl Values {
     pub async fn give_up_gaps(&self) -> Result<(), Vec<String>> {
         let ask = async |member: &Record| {
             let options = CallOptions::new(SERVICE, "store", Bytes::new(), CALL_TIMEOUT).idempotent(true);
-            match self.calls().call(options.at(member.id(), Scope::Members)).await.outcome {
+            match self.calls().call_boxed(options.at(member.id(), Scope::Members)).await.outcome {
                 Outcome::Ok(_) => None,
                 // It runs 0.1.2 or earlier, which knows no gaps.
                 Outcome::NotExecuted(no) if no.why() == Why::Refused(Refusal::NoService) => None,

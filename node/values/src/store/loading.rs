@@ -2,7 +2,6 @@
 //!
 //! Until then the node takes no keys, so calls wait or go to other nodes.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
@@ -13,6 +12,7 @@ use futures_util::future::join_all;
 use swimring_forwarder::wire::{Refusal, Scope};
 use swimring_forwarder::{Outcome, Why};
 use swimring_membership::NodeId;
+use swimring_membership::ordered::OrderedMap;
 use swimring_proto::epochs::FoundValues;
 use swimring_ring::KeyHasher;
 use swimring_runtime::calls::CallOptions;
@@ -294,7 +294,7 @@ impl Store {
             tracing::warn!(lacking, "the cluster continues without complete and current files of some nodes");
         }
         self.change(|replica| replica.continue_history(clock.now(), resumption));
-        let mut lineages = BTreeMap::new();
+        let mut lineages = OrderedMap::new();
         let mut has_overruled_files = false;
         for mut series in series {
             let saved = series.saved();
@@ -357,7 +357,7 @@ impl Store {
 
 async fn ask(node: &Host, member: NodeId, question: Bytes) -> Option<StartStatus> {
     let options = CallOptions::new(SERVICE, "store", question, ASK_TIMEOUT);
-    match node.calls().call(options.at(member, Scope::Members).idempotent(true)).await.outcome {
+    match node.calls().call_boxed(options.at(member, Scope::Members).idempotent(true)).await.outcome {
         Outcome::Ok(answer) => StartStatus::decode(&answer),
         // It runs 0.1.1 or earlier, which saves nothing.
         Outcome::NotExecuted(no) if no.why() == Why::Refused(Refusal::NoService) => {

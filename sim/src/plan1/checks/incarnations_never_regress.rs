@@ -1,9 +1,9 @@
 //! M1: a process never lowers its own incarnation, and joins with a higher boot number than any earlier process of its name.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use swimring::proto::control::ControlEvent;
+use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Event, Incarnation, Instant, NodeId};
 
 use crate::world::host::Host;
@@ -13,11 +13,11 @@ use super::{BOOT_LEAP_MAX, Facts, Findings, Oracle, Property};
 #[derive(Default)]
 pub(super) struct Watch {
     /// The running process of each machine, or its last one.
-    processes: BTreeMap<usize, Process>,
+    processes: OrderedMap<usize, Process>,
     /// The number of the last process of each machine that joined, and when it did.
-    joined: BTreeMap<usize, (u32, Instant)>,
+    joined: OrderedMap<usize, (u32, Instant)>,
     /// The highest incarnation of each node's earlier processes that the seeds could learn, and when they last could.
-    before: BTreeMap<NodeId, (Incarnation, Instant)>,
+    before: OrderedMap<NodeId, (Incarnation, Instant)>,
 }
 
 /// The incarnations of one process.

@@ -1,11 +1,12 @@
 //! Remembers the recent dials of every process, so that the world can check the retry rules.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use swimring::proto::hello::Class;
 use swimring::proto::peers::{DialId, Target};
+use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Instant, NodeId, Peer};
 
 use crate::network::connections::Process;
@@ -16,25 +17,25 @@ const REMEMBERED_FOR: Duration = Duration::from_secs(120);
 /// The recent and current dials of all processes.
 #[derive(Debug, Default)]
 pub(crate) struct Dials {
-    of: BTreeMap<(Process, Class), Dialled>,
+    of: OrderedMap<(Process, Class), Dialled>,
     /// When each process was last without any connection.
-    last_alone: BTreeMap<Process, Instant>,
+    last_alone: OrderedMap<Process, Instant>,
 }
 
 /// The dials of one process for one class of connections.
 #[derive(Debug, Default)]
 struct Dialled {
     /// Recent dials by address.
-    times: BTreeMap<SocketAddr, VecDeque<Instant>>,
+    times: OrderedMap<SocketAddr, VecDeque<Instant>>,
     /// Recent successful dials by address.
-    reached: BTreeMap<SocketAddr, VecDeque<Instant>>,
+    reached: OrderedMap<SocketAddr, VecDeque<Instant>>,
     in_flight: BTreeSet<DialId>,
     /// Failures in a row by target.
-    failures: BTreeMap<Target, u32>,
+    failures: OrderedMap<Target, u32>,
     /// When the process last reset the failures of a peer.
-    forgotten: BTreeMap<Peer, Instant>,
+    forgotten: OrderedMap<Peer, Instant>,
     /// Retry delays by address and expected node: when each began and when it ends.
-    waits: BTreeMap<(SocketAddr, Option<NodeId>), (Instant, Instant)>,
+    waits: OrderedMap<(SocketAddr, Option<NodeId>), (Instant, Instant)>,
 }
 
 impl Dials {

@@ -3,7 +3,7 @@
 //! Events of the world take the place of the runtime's tasks and streams. A handler waits and returns the body that it
 //! got, so that a mixed-up answer is noticed.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,6 +19,7 @@ use swimring::proto::report::SERVICE;
 use swimring::proto::shutdown::Unfinished;
 use swimring::proto::view::View;
 use swimring::ring::{Hashing, KeyHash, KeyHasher};
+use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Instance, Instant, NodeId, Peer, Rng};
 
 use crate::network::connections::Process;
@@ -140,7 +141,7 @@ pub(crate) struct App {
     held: Table<KeyHash, u64>,
     pub(crate) peers: Peers,
     pub(crate) links: Links,
-    conns: BTreeMap<ConnId, Instance>,
+    conns: OrderedMap<ConnId, Instance>,
     admission: Admission,
     pub(crate) leaving: bool,
     /// Whether this process has stopped making calls.
@@ -153,9 +154,9 @@ pub(crate) struct App {
     view: Option<Arc<View>>,
     budget: Budget,
     /// Calls of this process without an outcome, by number.
-    active: BTreeMap<u64, Active>,
+    active: OrderedMap<u64, Active>,
     /// Handler runs by number.
-    running: BTreeMap<u64, Running>,
+    running: OrderedMap<u64, Running>,
     armed: Option<Instant>,
     /// When something was first and last handed to a connection since its peer was last heard.
     unanswered: Table<ConnId, (Instant, Instant)>,
@@ -185,7 +186,7 @@ impl App {
             held: Table::default(),
             peers: Peers::new(Class::Calls, peer, me.life, peers_config(Class::Calls, limits), rng.fork(1)),
             links: Links::default(),
-            conns: BTreeMap::new(),
+            conns: OrderedMap::new(),
             admission: Admission::new(me, self::limits(limits)),
             leaving: false,
             stopped_calling: false,
@@ -194,8 +195,8 @@ impl App {
             repeats: Default::default(),
             view: None,
             budget: Budget::default(),
-            active: BTreeMap::new(),
-            running: BTreeMap::new(),
+            active: OrderedMap::new(),
+            running: OrderedMap::new(),
             armed: None,
             unanswered: Table::default(),
             heard: Table::default(),

@@ -1,10 +1,9 @@
 //! Groups the parts of a client's commands by owner, and sends one such batch.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use bytes::Bytes;
 use swimring_membership::NodeId;
 use swimring_membership::codec::Slice;
+use swimring_membership::ordered::{OrderedMap, OrderedSet};
 use swimring_ring::KeyHash;
 
 use super::Keyed;
@@ -54,7 +53,7 @@ pub(super) fn group_by_owner<'a>(redis: &Redis, parts: &[Part<'a>]) -> Vec<Owner
     let view = redis.host().view();
     let mut batches: Vec<OwnerBatch<'a>> = Vec::new();
     // The position of each owner's last batch.
-    let mut last_batches = BTreeMap::new();
+    let mut last_batches = OrderedMap::new();
     for together in parts.chunk_by(Part::is_beside) {
         let owner = view.ring().owner(together[0].key_hash).ok();
         let is_program = together.iter().any(|part| part.of.step.is_some());
@@ -131,7 +130,7 @@ impl<'a> OwnerBatch<'a> {
 
     /// Replaces the first use of each script's digest with its text.
     fn add_texts<'b>(&'b self, batch: &mut Batch<'b>) {
-        let mut digests = BTreeSet::new();
+        let mut digests = OrderedSet::new();
         for (part, command) in self.parts.iter().zip(&mut batch.commands) {
             if let Some(text) = part.of.step.as_ref().and_then(|step| step.text.as_ref())
                 && digests.insert(&part.command[1])

@@ -1,9 +1,7 @@
 //! `MULTI`, `WATCH` and `EXEC`.
 
-use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
-
 use bytes::Bytes;
+use swimring_membership::ordered::{Entry, OrderedMap};
 
 use super::super::keyed::{self, Keyed, Origin};
 use super::super::quota::{LIMITS_IN_WORDS, Quota};
@@ -35,7 +33,7 @@ pub(super) struct Watched {
     quota: Quota,
 }
 
-type Versions = BTreeMap<(u8, Bytes), u64>;
+type Versions = OrderedMap<(u8, Bytes), u64>;
 
 impl Session {
     /// Whether a command waits for `EXEC`.

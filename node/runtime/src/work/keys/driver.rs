@@ -1,12 +1,12 @@
 //! The task that starts and aborts the tasks of keys, carries questions to other members, and reports failures.
 
-use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
 use swimring_forwarder::wire::Scope;
+use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Instant, NodeId, codec};
 use swimring_proto::member_report::TroubleKind;
 use swimring_proto::work::keys::{Abort, Action, Ended, Question, TaskId, TaskKey};
@@ -30,8 +30,8 @@ pub(super) struct Driver {
     runner: KeyRunner,
     /// Dropping it aborts all tasks.
     spawned: JoinSet<Result<(), String>>,
-    ids: BTreeMap<task::Id, TaskId>,
-    tasks: BTreeMap<TaskId, Spawned>,
+    ids: OrderedMap<task::Id, TaskId>,
+    tasks: OrderedMap<TaskId, Spawned>,
     announced_fence: u64,
     report_at: Instant,
     log_at: Instant,
@@ -50,8 +50,8 @@ impl Driver {
             host,
             runner,
             spawned: JoinSet::new(),
-            ids: BTreeMap::new(),
-            tasks: BTreeMap::new(),
+            ids: OrderedMap::new(),
+            tasks: OrderedMap::new(),
             announced_fence: 0,
             report_at: Instant::ORIGIN,
             log_at: Instant::ORIGIN,
@@ -188,7 +188,7 @@ impl Driver {
         let calls = Arc::clone(self.host.calls());
         let owner = Arc::clone(&self.owner);
         self.host.calls().spawn(async move {
-            let response = calls.call(options.at(peer, Scope::Members)).await;
+            let response = calls.call_boxed(options.at(peer, Scope::Members)).await;
             let answer = response.into_result().ok().and_then(|body| codec::decode_long(&body).ok()?);
             owner.with(|now, state| state.tasks.handle_answer(now, peer, &question, answer));
             owner.changed.notify_one();

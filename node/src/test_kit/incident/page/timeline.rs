@@ -1,7 +1,8 @@
 //! The picture of a history: a bar for each fault, and for each node its state and the outcomes of its callers.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
+
+use swimring_membership::ordered::{OrderedMap, sort_by_key};
 
 use super::escape;
 use crate::test_kit::incident::history::{History, NodeState, Nodes, Operation, Period, Process};
@@ -95,12 +96,12 @@ pub(super) fn draw(history: &History) -> String {
 
 /// The label and the nodes of each lane, by zone.
 fn lanes(history: &History) -> Vec<(String, Nodes)> {
-    let mut zones = BTreeMap::<_, Nodes>::new();
+    let mut zones = OrderedMap::<_, Nodes>::new();
     for (node, zone) in history.zones.iter().enumerate() {
         zones.entry(zone.as_ref().map(|zone| format!(" in {zone}")).unwrap_or_default()).or_default().insert(node);
     }
     let mut zones = Vec::from_iter(zones);
-    zones.sort_by_key(|(_, nodes)| nodes.first().copied());
+    sort_by_key(&mut zones, |(_, nodes)| nodes.first().copied());
     if history.zones.len() > LANES_MAX {
         return zones.into_iter().map(|(place, nodes)| (format!("{} nodes{place}", nodes.len()), nodes)).collect();
     }
@@ -155,7 +156,7 @@ impl Canvas<'_> {
     /// Each column shows the shares of the fates of the operations that began in it.
     fn draw_operations(&mut self, nodes: &Nodes) {
         let width = self.end / COLUMNS;
-        let mut columns = BTreeMap::<u32, BTreeMap<Fate, u32>>::new();
+        let mut columns = OrderedMap::<u32, OrderedMap<Fate, u32>>::new();
         for operation in self.history.operations.iter().filter(|operation| nodes.contains(&operation.node)) {
             let Some(fate) = Fate::of(operation) else { continue };
             let column = operation.time.start.div_duration_f64(width) as u32;

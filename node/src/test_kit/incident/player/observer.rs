@@ -1,12 +1,14 @@
 //! Writes the state of the cluster into the history.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Member, NodeId, Phase};
 use swimring_proto::diagnosis::Severity;
 use swimring_redis::commands::tag;
 use swimring_ring::Ring;
+use swimring_runtime::spawning::spawn;
 use tokio::time::{sleep, timeout};
 
 use super::actions::COMMAND_TIMEOUT;
@@ -23,7 +25,7 @@ impl Stage {
         let now = self.sim.elapsed();
         if !self.has_begun() {
             self.sim.shared().lock().stage.origin = Some(now);
-            tokio::spawn(self.clone().keep_observing());
+            spawn(self.clone().keep_observing());
         }
         self.observe();
     }
@@ -109,11 +111,11 @@ impl Stage {
         }
     }
 
-    fn present_in(&self, view: &View) -> BTreeMap<NodeId, usize> {
+    fn present_in(&self, view: &View) -> OrderedMap<NodeId, usize> {
         self.numbers_of(view.members().filter(|member| member.is_in_service()))
     }
 
-    fn numbers_of<'a>(&self, members: impl Iterator<Item = &'a Member>) -> BTreeMap<NodeId, usize> {
+    fn numbers_of<'a>(&self, members: impl Iterator<Item = &'a Member>) -> OrderedMap<NodeId, usize> {
         let first = self.sim.shared().lock().first;
         let number_of =
             |member: &Member| member.record.profile().name.as_str().strip_prefix('n')?.parse::<usize>().ok();

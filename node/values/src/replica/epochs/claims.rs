@@ -2,9 +2,9 @@
 //!
 //! Arcs for which calls wait come first. The groups follow in turns, as fast as the holders take them.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use swimring_membership::ordered::{OrderedMap, OrderedSet};
 use swimring_membership::{Instance, Instant, NodeId};
 
 use super::Epochs;
@@ -69,33 +69,33 @@ impl Demand {
 #[derive(Debug, Default)]
 pub(super) struct Claims {
     pub(super) began: Instant,
-    pub(super) open: BTreeMap<u16, Claim>,
+    pub(super) open: OrderedMap<u16, Claim>,
     /// The arcs of open claims that need absent holders, and the names of these.
-    pub(super) missing: BTreeMap<u16, Arcs>,
-    pub(super) awaited: BTreeSet<String>,
+    pub(super) missing: OrderedMap<u16, Arcs>,
+    pub(super) awaited: OrderedSet<String>,
     /// The same names as each owner has told them, by its place.
-    pub(super) awaited_by: BTreeMap<usize, BTreeSet<String>>,
+    pub(super) awaited_by: OrderedMap<usize, OrderedSet<String>>,
     /// By the place of the link, with the time of their arrival.
-    pub(super) reports: BTreeMap<usize, (Report, Instant)>,
+    pub(super) reports: OrderedMap<usize, (Report, Instant)>,
     /// The places whose reports count, because their processes are present.
-    pub(super) witnesses: BTreeSet<usize>,
+    pub(super) witnesses: OrderedSet<usize>,
     /// By group: where the callers of each place wait.
-    pub(super) orphans: BTreeMap<u16, Vec<(usize, ArcId, Position)>>,
+    pub(super) orphans: OrderedMap<u16, Vec<(usize, ArcId, Position)>>,
     /// `None` while the store waits for more reports.
     pub(super) evidence: Option<Evidence>,
     /// When the evidence has to be gathered again.
     reconsider_at: Option<Instant>,
     /// What other owners have fetched and not got yet, with the places of their links.
-    pub(super) fetched_by_others: BTreeMap<u16, Vec<(usize, Bundle)>>,
-    pub(super) adoptions: BTreeMap<WantId, Adoption>,
+    pub(super) fetched_by_others: OrderedMap<u16, Vec<(usize, Bundle)>>,
+    pub(super) adoptions: OrderedMap<WantId, Adoption>,
     /// The groups to look at.
-    pub(super) due: BTreeSet<u16>,
+    pub(super) due: OrderedSet<u16>,
     paused_until: Instant,
     /// How many groups each owner has last said that it claims, and when this store has said so.
-    pub(super) claimed_by: BTreeMap<usize, u16>,
+    pub(super) claimed_by: OrderedMap<usize, u16>,
     told_at: Instant,
     /// The places of the owners that have stamped all their arcs, and this store's last change by then.
-    pub(super) finished: BTreeSet<usize>,
+    pub(super) finished: OrderedSet<usize>,
     pub(super) finished_in: Step,
 }
 
@@ -131,7 +131,7 @@ impl<W> Epochs<W> {
     pub(super) fn reconsider(&mut self, now: Instant, stored: &mut Stored<W>) {
         if self.is_active {
             let has_work = |group: &u16| !stored.entries.group((*group).into()).is_empty() || self.may_drop_leftovers();
-            let groups: BTreeSet<u16> = (0..GROUPS).filter(has_work).collect();
+            let groups: OrderedSet<u16> = (0..GROUPS).filter(has_work).collect();
             self.claims.due = &self.claims.due | &groups;
         }
         self.reconsider_claims(now, stored);
@@ -142,7 +142,8 @@ impl<W> Epochs<W> {
         if self.claims.evidence.is_some() {
             self.claims.due.extend(self.claims.open.keys());
         }
-        let urgent: BTreeSet<u16> = self.waiters.unserved_groups().chain(self.claims.orphans.keys().copied()).collect();
+        let urgent: OrderedSet<u16> =
+            self.waiters.unserved_groups().chain(self.claims.orphans.keys().copied()).collect();
         for group in urgent {
             self.check(now, stored, group);
         }
@@ -172,7 +173,7 @@ impl<W> Epochs<W> {
         let witnesses: Vec<Witness<'_>> = claims.witnesses.iter().map(witness).collect();
         let listed = || self.chosen.lists.past_and_present_owners().map(|owner| owner.process);
         let weighted = self.view.others.values().filter(|other| other.has_weight).map(|other| other.process.node);
-        let mut unheard: BTreeSet<NodeId> = listed()
+        let mut unheard: OrderedSet<NodeId> = listed()
             .map(|process| process.node)
             .filter(|node| self.view.others.contains_key(node))
             .chain(weighted)

@@ -1,7 +1,6 @@
 //! What a store tells the owners when an epoch begins, and how it hands over the arcs that they fetch.
 
-use std::collections::BTreeSet;
-
+use swimring_membership::ordered::OrderedSet;
 use swimring_membership::{Instant, NodeId};
 use swimring_proto::epochs::Owner;
 use swimring_proto::leases;
@@ -94,7 +93,7 @@ impl<W> Epochs<W> {
             has_files,
             given_up_before: self.given_up_before,
             history: stored.history(now),
-            orphans: BTreeSet::new(),
+            orphans: OrderedSet::new(),
         }
     }
 

@@ -1,8 +1,9 @@
 //! An ordered stream of frames over calls that may fail, be repeated, or overtake each other.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use swimring_forwarder::wire::LANE_BODY_BYTES_MAX;
+use swimring_membership::ordered::OrderedMap;
 
 use super::frame::{OpenFrame, Target};
 use super::message::{Message, Receipt, Segment};
@@ -115,7 +116,7 @@ impl Outbound {
 #[derive(Debug, Default)]
 pub(super) struct Inbound {
     pub(super) next: u64,
-    waiting: BTreeMap<u64, Piece>,
+    waiting: OrderedMap<u64, Piece>,
     /// The segments so far of a long frame.
     partial: Vec<u8>,
     /// The last change that the stream has made at this store.

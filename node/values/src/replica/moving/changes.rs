@@ -3,9 +3,10 @@
 //! All waiting changes of a group leave in one message, and the next ones after its answer. So the process has or lacks what was
 //! changed in one step as a whole, and never has a later change without an earlier one.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use smallvec::SmallVec;
+use swimring_membership::ordered::OrderedMap;
 
 use super::peer::Kind;
 use crate::replica::stored::VersionRef;
@@ -18,7 +19,7 @@ type Waiting = SmallVec<[VersionRef; 1]>;
 #[derive(Debug, Default)]
 pub(super) struct Changes {
     /// The changes that wait. Each of these groups is in one of the two queues, or has changes in flight.
-    groups: BTreeMap<u16, Waiting>,
+    groups: OrderedMap<u16, Waiting>,
     /// The groups whose changes can be sent now, the oldest first.
     ready: VecDeque<u16>,
     /// The same for groups whose changes are large, so that small ones do not wait behind them.

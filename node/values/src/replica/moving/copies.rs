@@ -1,11 +1,11 @@
 //! Copies of entries at other nodes: who should have them, and who waits for them.
 
 use std::cell::LazyCell;
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use smallvec::SmallVec;
 use swimring_forwarder::wire::LANE_BODY_BYTES_MAX;
+use swimring_membership::ordered::{OrderedMap, OrderedSet};
 use swimring_membership::{Instance, Instant, NodeId, codec};
 use swimring_ring::KeyHash;
 
@@ -47,12 +47,12 @@ pub(super) struct Copies<'a> {
 #[derive(Debug)]
 pub(super) struct AwaitedCopies<W> {
     /// By the number of the key.
-    pending: BTreeMap<u64, Pending<W>>,
+    pending: OrderedMap<u64, Pending<W>>,
 }
 
 impl<W> Default for AwaitedCopies<W> {
     fn default() -> Self {
-        Self { pending: BTreeMap::new() }
+        Self { pending: OrderedMap::new() }
     }
 }
 
@@ -359,7 +359,7 @@ impl<W> Moving<W> {
         for change in &collections {
             self.set_follows(stored, change, sent.peer, true);
         }
-        let keys = LazyCell::new(|| sent.entries.iter().map(|entry| entry.key).collect::<BTreeSet<u64>>());
+        let keys = LazyCell::new(|| sent.entries.iter().map(|entry| entry.key).collect::<OrderedSet<u64>>());
         self.requests.void_offers(move |offered| keys.contains(&offered.key));
         Some((sent, request))
     }

@@ -1,8 +1,9 @@
 //! What this node still has to tell another process about entries, and what is in flight to it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
+use swimring_membership::ordered::{OrderedMap, OrderedSet};
 use swimring_membership::{Instance, Instant};
 
 use super::barrier::Stage;
@@ -66,7 +67,7 @@ pub(super) struct PeerClaims {
     unsent: GroupSet,
     urgent: GroupSet,
     /// Where to continue in groups that did not fit into one answer.
-    cursors: BTreeMap<u16, Cursor>,
+    cursors: OrderedMap<u16, Cursor>,
 }
 
 impl PeerClaims {
@@ -137,12 +138,12 @@ pub(super) struct Peer {
     /// Changes that it has to copy.
     pub(super) changes: Changes,
     /// The groups with entries that it should have and may not have.
-    pub(super) repairs: BTreeSet<u16>,
+    pub(super) repairs: OrderedSet<u16>,
     pub(super) comparisons: Comparisons,
     /// The groups with entries that it owns, and that this node has to offer.
-    pub(super) offers: BTreeSet<u16>,
+    pub(super) offers: OrderedSet<u16>,
     /// The groups with entries that it has asked for after an offer, and may not have yet.
-    pub(super) wanted: BTreeSet<u16>,
+    pub(super) wanted: OrderedSet<u16>,
     /// The versions that it no longer needs here, and that stay only for their siblings, by key. Forgetting one costs a message.
     pub(super) unneeded: BTreeMap<u64, u64>,
     /// How far it is with the barrier, and whether to ask it again.
@@ -181,10 +182,10 @@ impl Peer {
             claims: PeerClaims::default(),
             groups_per_claim: 2_048,
             changes: Changes::default(),
-            repairs: BTreeSet::new(),
+            repairs: OrderedSet::new(),
             comparisons: Comparisons::default(),
-            offers: BTreeSet::new(),
-            wanted: BTreeSet::new(),
+            offers: OrderedSet::new(),
+            wanted: OrderedSet::new(),
             unneeded: BTreeMap::new(),
             stage: Stage::Busy,
             is_to_be_asked: false,

@@ -1,9 +1,8 @@
 //! Answers to claims that name their entries by manifests. Such a claim stays in flight until the claimant has them all,
 //! so for all other rules its answer is only late.
 
-use std::collections::BTreeMap;
-
 use swimring_membership::codec;
+use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Instance, Instant};
 
 use super::Moving;
@@ -39,8 +38,8 @@ pub(super) struct IncompleteAnswer {
 
 #[derive(Debug, Default)]
 pub(super) struct IncompleteAnswers {
-    by_request: BTreeMap<u64, IncompleteAnswer>,
-    request_of: BTreeMap<WantId, u64>,
+    by_request: OrderedMap<u64, IncompleteAnswer>,
+    request_of: OrderedMap<WantId, u64>,
 }
 
 impl<W> Moving<W> {
@@ -115,7 +114,7 @@ impl<W> Moving<W> {
         source: Source,
     ) -> Result<(), Full> {
         let mut outcome = Ok(());
-        let mut bytes_by_key_hash = BTreeMap::new();
+        let mut bytes_by_key_hash = OrderedMap::new();
         for Named { version, .. } in named {
             let Some(staged) = self.transfers.staging.take(*version).map(Entry::into_change) else {
                 if let Some(holder) = source.holder {

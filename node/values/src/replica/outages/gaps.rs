@@ -6,10 +6,10 @@
 
 mod reports;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use swimring_membership::ordered::{OrderedMap, OrderedSet};
 use swimring_membership::{Instance, Instant, NodeId};
 use swimring_proto::report::DeathImpact;
 use swimring_ring::{KeyHash, Ranking, Ring, RingMember};
@@ -69,7 +69,7 @@ pub(crate) enum Return {
 struct Outage {
     /// The last ring under which all values had their copies, and the later ones. Never empty.
     rings: Vec<Ranking>,
-    lost: BTreeMap<NodeId, Lost>,
+    lost: OrderedMap<NodeId, Lost>,
     /// Whether the remaining values have their copies again. Until then, further losses add to this outage.
     is_over: bool,
     /// When it is given up.
@@ -79,7 +79,7 @@ struct Outage {
 /// A gap that has ended without its values.
 #[derive(Debug)]
 pub(super) struct EndedGap {
-    pub(super) members: BTreeMap<NodeId, Lost>,
+    pub(super) members: OrderedMap<NodeId, Lost>,
     /// Values with up to so many copies were in it.
     pub(super) copies_max: u8,
 }
@@ -136,7 +136,7 @@ impl Outage {
     /// `None` if no owner of keys is lost.
     fn toll(&self, now: Instant, copies: u8) -> Option<DeathImpact> {
         let all_owners = self.rings.iter().flat_map(owners).map(|owner| owner.id);
-        let dead: BTreeSet<NodeId> = all_owners.filter(|node| self.lost.contains_key(node)).collect();
+        let dead: OrderedSet<NodeId> = all_owners.filter(|node| self.lost.contains_key(node)).collect();
         let for_s = LASTS.saturating_sub(self.ends.since(now)).as_secs();
         (!dead.is_empty()).then(|| DeathImpact { dead: dead.len(), loses_values: self.covers_any(copies), for_s })
     }
@@ -158,7 +158,7 @@ fn owners(ring: &Ranking) -> impl Iterator<Item = &RingMember> {
 }
 
 fn count_zones(members: &[&RingMember]) -> usize {
-    members.iter().map(|member| &member.zone).collect::<BTreeSet<_>>().len()
+    members.iter().map(|member| &member.zone).collect::<OrderedSet<_>>().len()
 }
 
 impl Gaps {
@@ -183,7 +183,7 @@ impl Gaps {
     }
 
     /// The names of the members whose return would close the gaps of values with so many copies: all gaps, or that of one key hash.
-    pub(crate) fn awaited(&self, key_hash: Option<KeyHash>, copies: u8) -> BTreeSet<String> {
+    pub(crate) fn awaited(&self, key_hash: Option<KeyHash>, copies: u8) -> OrderedSet<String> {
         let is_open = |outage: &&Outage| {
             key_hash.map_or_else(|| outage.covers_any(copies), |key_hash| outage.covers(key_hash, copies))
         };
@@ -267,7 +267,7 @@ impl Gaps {
             is_added = true;
         }
         if !is_added {
-            self.outages.push(Outage { rings: vec![ranking], lost: BTreeMap::new(), is_over: false, ends: now });
+            self.outages.push(Outage { rings: vec![ranking], lost: OrderedMap::new(), is_over: false, ends: now });
             self.limit();
         }
     }

@@ -1,8 +1,8 @@
 //! Replays the files of one node. A block that is torn or damaged is skipped, and nothing else.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
+use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Instant, codec};
 use swimring_ring::KeyHash;
 
@@ -49,7 +49,7 @@ pub struct Reader {
     /// In the era of that seal.
     pub(crate) lineage: Lineage,
     /// By their numbers.
-    drafts: BTreeMap<u64, Collection>,
+    drafts: OrderedMap<u64, Collection>,
     now: Instant,
     time_of_day_ms: u64,
     allocate: fn(&[u8], &[u8]) -> KeyValue,
@@ -67,7 +67,7 @@ impl Reader {
             positions: None,
             seal: None,
             lineage: Lineage::default(),
-            drafts: BTreeMap::new(),
+            drafts: OrderedMap::new(),
             now,
             time_of_day_ms: time_of_day.as_millis() as u64,
             allocate,

@@ -2,8 +2,7 @@
 //!
 //! A reservation only ensures progress. Its holder still checks versions, because merges, imports and evictions ignore it.
 
-use std::collections::BTreeMap;
-
+use swimring_membership::ordered::OrderedMap;
 use swimring_ring::KeyHash;
 
 use super::Stored;
@@ -11,12 +10,12 @@ use super::Stored;
 #[derive(Debug)]
 pub(crate) struct Reservations<W> {
     /// Has an entry for each reserved key hash.
-    waiting: BTreeMap<KeyHash, Vec<W>>,
+    waiting: OrderedMap<KeyHash, Vec<W>>,
 }
 
 impl<W> Default for Reservations<W> {
     fn default() -> Self {
-        Self { waiting: BTreeMap::new() }
+        Self { waiting: OrderedMap::new() }
     }
 }
 

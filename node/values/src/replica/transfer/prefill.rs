@@ -2,9 +2,9 @@
 //!
 //! Clients keep writing meanwhile. So a long pass is followed by another one, for as long as each pulls much less.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use swimring_membership::ordered::{OrderedMap, OrderedSet};
 use swimring_membership::{Instance, Instant};
 use swimring_ring::RingMember;
 
@@ -22,7 +22,7 @@ const REPEATED_AFTER: Duration = Duration::from_millis(250);
 const STALL_MAX: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Default)]
-pub(super) struct Scans(BTreeMap<Instance, Scan>);
+pub(super) struct Scans(OrderedMap<Instance, Scan>);
 
 #[derive(Debug)]
 struct Scan {
@@ -30,7 +30,7 @@ struct Scan {
     /// `None`: the pass has listed all groups.
     next_group: Option<u16>,
     /// The processes that it pulls from: the source, and those to which the source has referred it.
-    suppliers: BTreeSet<Instance>,
+    suppliers: OrderedSet<Instance>,
     is_asking: bool,
     is_done: bool,
     /// When it gives up, unless the source answers. `None` while it waits for its turn.
@@ -154,7 +154,7 @@ impl Scan {
         Self {
             change,
             next_group: Some(0),
-            suppliers: BTreeSet::new(),
+            suppliers: OrderedSet::new(),
             is_asking: false,
             is_done: false,
             deadline: None,

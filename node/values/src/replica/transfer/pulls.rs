@@ -2,9 +2,10 @@
 //!
 //! What calls wait for comes first, in their order. The rest gets as much of a link as builds no queue there.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
+use swimring_membership::ordered::{OrderedMap, OrderedSet};
 use swimring_membership::{Instance, Instant, codec};
 
 use super::Transfers;
@@ -60,7 +61,7 @@ struct Want {
     id: WantId,
     scope: Scope,
     checksum: u64,
-    lacked: BTreeSet<Unit>,
+    lacked: OrderedSet<Unit>,
     outdated: Outdated,
     lacked_bytes: usize,
     entries: Vec<Named>,
@@ -70,7 +71,7 @@ struct Want {
 pub(super) struct Pull {
     id: u64,
     /// By group.
-    wants: BTreeMap<u16, Want>,
+    wants: OrderedMap<u16, Want>,
     priority: Priority,
     next_piece: u32,
     piece_bytes: usize,
@@ -98,7 +99,7 @@ struct Source {
 
 #[derive(Debug, Default)]
 pub(super) struct Pulls {
-    sources: BTreeMap<Instance, Source>,
+    sources: OrderedMap<Instance, Source>,
     arrivals: VecDeque<Arrival>,
 }
 
@@ -373,7 +374,7 @@ impl Source {
         let piece_bytes = self.piece_bytes;
         let queue = self.queue(priority);
         let id = queue.front()?.id.0;
-        let mut wants = BTreeMap::new();
+        let mut wants = OrderedMap::new();
         let mut bytes = 0;
         let mut units = 0;
         while let Some(want) = queue.pop_front() {

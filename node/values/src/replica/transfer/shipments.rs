@@ -1,9 +1,10 @@
 //! The sender's side of pulls: which entries each one still gets. An entry is read when its piece is asked for.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use swimring_membership::codec::{self, Slice};
+use swimring_membership::ordered::{OrderedMap, OrderedSet};
 use swimring_membership::{Instance, Instant};
 
 use super::Transfers;
@@ -19,7 +20,7 @@ const KEPT_FOR: Duration = Duration::from_secs(20);
 #[derive(Debug, Default)]
 pub(super) struct Shipments {
     /// By the receiver and the id of its pull.
-    open: BTreeMap<(Instance, u64), Shipment>,
+    open: OrderedMap<(Instance, u64), Shipment>,
     pub(super) revision: u64,
 }
 
@@ -76,7 +77,7 @@ impl Shipments {
         Some(answer)
     }
 
-    fn begin<W>(&self, stored: &Stored<W>, wanted: &[(Scope, BTreeSet<Unit>)]) -> Option<Shipment> {
+    fn begin<W>(&self, stored: &Stored<W>, wanted: &[(Scope, OrderedSet<Unit>)]) -> Option<Shipment> {
         let mut shipment = Shipment::default();
         for (scope, units) in wanted {
             let is_void = scope.revision != self.revision && scope.revision != ANY_REVISION;

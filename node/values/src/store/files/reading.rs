@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use swimring_membership::Instant;
+use swimring_membership::ordered::sort;
 use swimring_runtime::transport::system::{SaveDirectory, System};
 
 use super::aside::set_of;
@@ -47,7 +48,7 @@ impl Files {
     ) -> io::Result<(Self, Vec<Series>)> {
         let listed = directory.list()?;
         let mut names: Vec<FileName> = listed.iter().filter_map(|name| FileName::parse(name)).collect();
-        names.sort();
+        sort(&mut names);
         let numbers = names.iter().map(|name| name.number).chain(listed.iter().filter_map(|name| set_of(name)));
         let mut files = Self {
             directory,

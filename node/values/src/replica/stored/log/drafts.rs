@@ -2,10 +2,10 @@
 //!
 //! The pieces form a *draft*. That counts for nothing until a last record makes it the value of its key.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use swimring_membership::codec::Slice;
+use swimring_membership::ordered::OrderedSet;
 use swimring_ring::KeyHash;
 
 use super::{Log, Record, item};
@@ -18,7 +18,7 @@ pub(super) struct Generation {
     /// Each draft in them holds a clone.
     token: Arc<()>,
     /// Two versions may come from one draft, and only the first can finish it.
-    unfinished: BTreeSet<u64>,
+    unfinished: OrderedSet<u64>,
 }
 
 #[derive(Clone, Debug)]
