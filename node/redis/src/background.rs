@@ -1,4 +1,6 @@
-//! Threads for work that takes long and can wait. On Linux they have a low priority, so that calls are served in time.
+//! Threads for work that takes long, so that it holds up no other calls.
+//!
+//! They have the usual priority. Other clients wait for the keys of a script, and a busy machine would starve a lower one.
 
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -8,16 +10,13 @@ use tokio::sync::oneshot;
 
 type Work = Box<dyn FnOnce() + Send>;
 
-/// On Linux, such a thread gets a tenth of a contended CPU.
-const NICENESS: i32 = 10;
-
 /// Which work a free thread takes first.
 #[derive(Copy, Clone, Debug)]
 pub(super) enum Priority {
     /// Commands of other clients wait for it.
     Urgent,
     Normal,
-    /// It may take seconds, so it has threads of its own. They have the usual priority, or a busy machine would miss its deadline.
+    /// It may take seconds, so it has threads of its own.
     Apart,
 }
 
@@ -27,20 +26,19 @@ struct Queue {
 }
 
 struct Pool {
-    niceness: Option<i32>,
     queue: Mutex<Queue>,
     has_work: Condvar,
     /// How many threads have started.
     threads: OnceLock<usize>,
 }
 
-static USUAL: Pool = Pool::new(Some(NICENESS));
-static APART: Pool = Pool::new(None);
+static USUAL: Pool = Pool::new();
+static APART: Pool = Pool::new();
 
 impl Pool {
-    const fn new(niceness: Option<i32>) -> Self {
+    const fn new() -> Self {
         let queue = Mutex::new(Queue { urgent: VecDeque::new(), normal: VecDeque::new() });
-        Self { niceness, queue, has_work: Condvar::new(), threads: OnceLock::new() }
+        Self { queue, has_work: Condvar::new(), threads: OnceLock::new() }
     }
 
     fn start_threads(&'static self) -> usize {
@@ -67,13 +65,6 @@ impl Pool {
     }
 
     fn serve(&self) {
-        // Other systems would lower the priority of the whole process.
-        if cfg!(target_os = "linux")
-            && let Some(niceness) = self.niceness
-            && let Err(problem) = rustix::process::setpriority_process(None, niceness)
-        {
-            tracing::debug!(%problem, "long scripts run with the priority of everything else");
-        }
         loop {
             // The panic is in the log, and the caller gets `None`.
             _ = catch_unwind(AssertUnwindSafe(self.next_work()));

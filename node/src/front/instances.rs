@@ -1,10 +1,9 @@
 //! The instances of the application that this node knows, kept in step with its view.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-
-use swimring_membership::ordered::OrderedMap;
 
 use super::Shared;
 use super::application::{Application, Health, TAG};
@@ -17,7 +16,7 @@ use crate::{NodeId, Swimring, View};
 pub(super) struct Instances {
     pub(super) view: Arc<View>,
     pub(super) routes: Routes,
-    all: OrderedMap<NodeId, Arc<Instance>>,
+    all: BTreeMap<NodeId, Arc<Instance>>,
     /// Rises with each choice, so that instances that are equally busy take turns.
     turn: AtomicU64,
 }
@@ -26,8 +25,8 @@ impl Instances {
     /// The instances in the node's current view. They keep the connections that they had `before`.
     pub(super) fn of(node: &Swimring, near: Option<&Arc<Application>>, before: Option<&Self>) -> Self {
         let view = node.view();
-        let mut members = OrderedMap::new();
-        let mut all = OrderedMap::new();
+        let mut members = BTreeMap::new();
+        let mut all = BTreeMap::new();
         for member in view.members().filter(|member| member.is_in_service()) {
             let Some((_, health)) = member.record.profile().tags.iter().find(|(key, _)| key == TAG) else { continue };
             let process = member.record.instance();

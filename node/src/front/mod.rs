@@ -29,7 +29,6 @@
 
 use std::sync::Arc;
 
-use swimring_runtime::spawning::spawn;
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -128,9 +127,9 @@ impl Front {
             application,
         });
         if let Some(application) = &shared.application {
-            spawn(Arc::clone(application).watch(node.clone()));
+            tokio::spawn(Arc::clone(application).watch(node.clone()));
         }
-        spawn(instances::follow(Arc::clone(&shared)));
+        tokio::spawn(instances::follow(Arc::clone(&shared)));
         let reporting = Arc::downgrade(&shared);
         node.on_report(move |question, report| {
             if let Some(shared) = &reporting.upgrade() {

@@ -1,6 +1,7 @@
 //! Which instance gets a request. Knows no sockets and no clock.
 
-use swimring_membership::ordered::OrderedMap;
+use std::collections::BTreeMap;
+
 use swimring_ring::{KeyHash, Ring};
 
 use super::application::Health;
@@ -31,7 +32,7 @@ pub(super) struct MemberStatus {
 #[derive(Debug)]
 pub(super) struct Routes {
     pub(super) me: NodeId,
-    pub(super) members: OrderedMap<NodeId, MemberStatus>,
+    pub(super) members: BTreeMap<NodeId, MemberStatus>,
 }
 
 /// Where a request goes.

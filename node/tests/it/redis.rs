@@ -215,9 +215,9 @@ fn scripts_run_at_the_owner_of_their_keys() {
     );
     assert_eq!(talk(&b, &format!("SCRIPT EXISTS {name}")), "*1 :0");
     assert!(talk(&a, "EVAL \"return redis.call('get', 'other')\" 1 k").contains("non local key"));
-    // A long script has a low priority. On a busy machine, its command can time out before it has used up its CPU time.
+    // On a busy machine, the command can time out before its script has used up its CPU time.
     let is_stopped = || talk(&a, "EVAL 'while true do end' 1 k").contains("too long");
-    eventually("an endless script is stopped", 3 * TIMEOUT, || is_stopped().then_some(()));
+    eventually("an endless script is stopped", TIMEOUT, || is_stopped().then_some(()));
     assert!(talk(&a, "EVAL 'return 1' 2 a b").starts_with("-CROSSSLOT"));
 }
 
