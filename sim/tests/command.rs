@@ -54,8 +54,9 @@ fn runs_are_equal_in_two_processes_and_a_flipped_bit_changes_the_hash() {
 
 #[test]
 fn a_hash_that_differs_from_the_expected_one_is_a_mismatch() {
-    let expect = file("hashes", "11 00000000000000000000000000000000\n");
-    let output = sim(&["--json", "determinism", "--seeds", "11..12", "--expect", expect.to_str().unwrap()]);
+    // This seed draws three nodes and few calls.
+    let expect = file("hashes", "28 00000000000000000000000000000000\n");
+    let output = sim(&["--json", "determinism", "--seeds", "28..29", "--expect", expect.to_str().unwrap()]);
     assert_eq!(output.status.code(), Some(1));
     assert_eq!(json(&output)["mismatches"], 1);
     let torn = file("torn", "11\n");

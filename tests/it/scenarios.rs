@@ -28,8 +28,9 @@ fn the_same_plan_and_seed_give_the_same_run() {
         world.run(None);
         (world.trace.hash(), world.trace.events)
     };
-    assert_eq!(run(5), run(5));
-    assert_ne!(run(5), run(6));
+    let first = run(5);
+    assert_eq!(first, run(5));
+    assert_ne!(first, run(6));
 }
 
 #[test]

@@ -61,6 +61,10 @@ impl<'a> Project<'a> {
     fn dev(&self, options: &[&str], keyboard: Stdio) -> Process {
         let dev = self.start(self.command(PROGRAM, &["dev"]).args(options).stdin(keyboard));
         self.wait_for("keys: n1");
+        // On a busy machine, the command stops waiting, and says so.
+        if self.output().contains("the cluster is not ready yet") {
+            self.ask(&["check", "--wait", "120"]);
+        }
         dev
     }
 

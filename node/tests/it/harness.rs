@@ -26,8 +26,8 @@ pub(crate) mod redis;
 #[path = "harness/testbed.rs"]
 pub(crate) mod testbed;
 
-/// How long a test waits for something that normally takes a moment. Test machines can be very slow.
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
+/// How long a test waits for something that normally takes a moment. Test machines can be very slow, or busy.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(crate) fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()

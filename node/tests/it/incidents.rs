@@ -67,11 +67,13 @@ fn status_shows_the_release_of_each_member_that_answers() {
     let a = testbed.start("a", &[]);
     let b = testbed.start("b", &[&a]);
     wait_until_healthy(&a, 2);
-    let (table, _) = status(&a);
-    assert_eq!(table.lines().filter(|line| line.ends_with(RELEASE)).count(), 2, "{table}");
+    // On a busy machine, any one answer can be too late for its survey.
+    wait_until("both rows have the release", || {
+        status(&a).0.lines().filter(|line| line.ends_with(RELEASE)).count() == 2
+    });
 
     b.signal(Signal::STOP);
-    wait_for_first_line(&a, &["b "]);
+    wait_until("the first line names b", || status(&a).0.lines().next().is_some_and(|first| first.contains("b ")));
     let overview = a.json(&["status"]);
     assert_eq!(overview["members"][0]["release"], RELEASE);
     assert_eq!(overview["members"][1].get("release"), Some(&serde_json::Value::Null));

@@ -286,7 +286,7 @@ fn the_owner_drops_a_handler_when_its_call_is_dropped_or_times_out() {
     let begun = std::time::Instant::now();
     let response = pair.call(CallRequest::new("slow", key, "x").timeout(Duration::from_secs(2)));
     assert!(matches!(response.outcome, Outcome::Unknown(_)), "{response:?}");
-    assert!(begun.elapsed() < TIMEOUT);
+    assert!(begun.elapsed() < Duration::from_secs(20));
     wait_until("the handler is dropped", || running.load(Ordering::SeqCst) == 0);
 }
 
