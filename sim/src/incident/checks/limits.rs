@@ -120,7 +120,7 @@ pub(super) fn has_unseen_snapshot(run: &Circumstances<'_>, write: &Operation, ho
         let is_only_holder = |now: &&Snapshot| {
             holders.iter().all(|holder| *holder == crash.node || !now.nodes[crash.node].present.contains(holder))
         };
-        let back = run.history.during(&(crash.at..NEVER)).iter().find(|now| is_serving(&now.nodes[crash.node]));
+        let back = run.history.snapshots.iter().find(|now| crash.at < now.at && is_serving(&now.nodes[crash.node]));
         let Some(back) = back.filter(is_only_holder) else { return false };
         let restores = run.steps_with(DiskAction::Restored.word()).filter(|step| step.nodes.contains(&crash.node));
         restores.flat_map(|step| &step.periods).any(|restore| overlap(restore, &(write.time.start..back.at)))
