@@ -89,6 +89,8 @@
 
 #[cfg(feature = "library")]
 mod builder;
+#[cfg(any(feature = "admin", feature = "router"))]
+mod byte_stream;
 #[doc(hidden)]
 pub mod compat;
 #[cfg(feature = "library")]

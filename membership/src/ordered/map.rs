@@ -82,7 +82,8 @@ impl<K, V> OrderedMap<K, V> {
     }
 
     pub fn last_key_value(&self) -> Option<(&K, &V)> {
-        self.iter().next_back()
+        let (key, value) = self.leaves.last()?.last()?;
+        Some((key, value))
     }
 
     pub fn first_entry(&mut self) -> Option<OccupiedEntry<'_, K, V>> {
@@ -219,7 +220,10 @@ impl<K: Ord, V> OrderedMap<K, V> {
     }
 
     pub fn insert(&mut self, key: K, value: V) -> Option<V> {
-        match self.search(&key) {
+        // Keys often arrive in order: sequence numbers, or the keys of another map.
+        let is_last = self.last_key_value().is_none_or(|(last, _)| *last < key);
+        let found = if is_last { Err(self.end()) } else { self.search(&key) };
+        match found {
             Ok(position) => Some(core::mem::replace(self.value_at(position), value)),
             Err(position) => {
                 self.insert_at(position, key, value);

@@ -57,6 +57,8 @@ pub mod telemetry;
 pub mod transport;
 #[cfg(unix)]
 pub mod typed;
+#[cfg(all(unix, feature = "test-kit"))]
+pub mod virtual_time;
 #[expect(missing_docs, reason = "only the packages of Swimring use it")]
 #[cfg(unix)]
 pub mod work;

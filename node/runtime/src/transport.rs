@@ -1,7 +1,6 @@
 //! QUIC with mutual TLS between nodes: sockets, endpoints, identities and certificates.
 
 pub(crate) mod atomic_file;
-pub mod byte_stream;
 pub mod ca_replacement;
 pub mod certs;
 mod cgroup;

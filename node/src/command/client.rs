@@ -14,7 +14,6 @@ use hyper::{HeaderMap, Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use swimring::server::admin::AdminAddress;
 use swimring_runtime::spawning::spawn;
-use swimring_runtime::transport::byte_stream::ByteStream;
 use swimring_runtime::transport::socket_directory;
 
 /// A response of the admin endpoint, with its whole body.
@@ -121,8 +120,10 @@ fn explain_port(problem: io::Error) -> anyhow::Error {
     }
 }
 
-async fn send(stream: impl ByteStream + 'static, request: Request<Full<Bytes>>) -> anyhow::Result<Response<Incoming>> {
-    let stream: Box<dyn ByteStream> = Box::new(stream);
+async fn send(
+    stream: impl tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin + Send + 'static,
+    request: Request<Full<Bytes>>,
+) -> anyhow::Result<Response<Incoming>> {
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
     // Its errors also reach the request.
     spawn(connection.map(drop));

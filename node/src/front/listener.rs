@@ -10,7 +10,6 @@ use futures_util::FutureExt;
 use futures_util::future::join_all;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
-use swimring_runtime::spawning::spawn;
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
@@ -211,7 +210,7 @@ async fn serve_http(shared: Arc<Shared>, stream: Box<dyn Socket + Send>, client:
     };
     let mut serving = pin!(builder.serve_connection_with_upgrades(stream, service));
     // In a task of its own, so that no request has to poll these timers.
-    let mut ends = AbortOnDropHandle::new(spawn(idle_or_closed(shared, Arc::clone(&state))));
+    let mut ends = AbortOnDropHandle::new(tokio::spawn(idle_or_closed(shared, Arc::clone(&state)).boxed()));
     // An error concerns only this client, which has seen it.
     tokio::select! {
         biased;

@@ -7,11 +7,10 @@ use hyper::client::conn::{TrySendError, http1, http2};
 use hyper::rt::Executor;
 use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
-use swimring_runtime::spawning::spawn;
-use swimring_runtime::transport::byte_stream::ByteStream;
 use tokio_util::sync::CancellationToken;
 
 use super::bodies::Upload;
+use crate::byte_stream::ByteStream;
 
 /// The largest response head, and the most that is read from a connection at once.
 const BUFFER_BYTES_MAX: usize = 128 << 10;
@@ -45,7 +44,7 @@ impl<B: Body<Data = Bytes> + Send + Unpin + 'static> Sender<B> {
         let mut builder = http1::Builder::new();
         builder.max_buf_size(BUFFER_BYTES_MAX).preserve_header_case(true);
         let (sender, connection) = builder.handshake(TokioIo::new(io)).await?;
-        spawn(connection.with_upgrades().map(drop));
+        tokio::spawn(connection.with_upgrades().map(drop).boxed());
         Ok(Self::Http1(sender))
     }
 
@@ -82,6 +81,6 @@ pub(crate) struct Tasks(CancellationToken);
 
 impl<F: Future<Output: Send> + Send + 'static> Executor<F> for Tasks {
     fn execute(&self, task: F) {
-        spawn(self.0.clone().run_until_cancelled_owned(task).map(drop));
+        tokio::spawn(self.0.clone().run_until_cancelled_owned(task).map(drop).boxed());
     }
 }

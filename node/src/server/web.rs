@@ -10,13 +10,13 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::graceful::GracefulShutdown;
 use swimring_runtime::spawning::spawn;
 use swimring_runtime::telemetry::{client_places, metrics};
-use swimring_runtime::transport::byte_stream::ByteStream;
 use tokio::sync::Semaphore;
 use tokio_io_timeout::TimeoutStream;
 use tokio_util::sync::CancellationToken;
 
 use super::http_idle::Usage;
 use super::refusals::Refusals;
+use crate::byte_stream::ByteStream;
 
 /// Size of a connection's read buffer, and so the largest request head.
 const BUFFER_BYTES_MAX: usize = 64 * 1_024;

@@ -10,8 +10,9 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
 use swimring_runtime::lock::Lock;
+use swimring_runtime::virtual_time::run_until;
 use tokio::runtime::{Handle, Runtime};
-use tokio::time::{Instant, advance, sleep_until};
+use tokio::time::{Instant, sleep_until};
 
 /// How far all processes go before packets arrive and the next step begins. tokio's timers are as exact.
 pub(super) const STEP: Duration = Duration::from_millis(1);
@@ -71,14 +72,8 @@ impl Host {
     /// Runs all tasks until the time `until` of the simulation.
     pub(super) fn step(&self, until: Duration) {
         let until = self.clock.begun + (until - self.clock.offset);
-        self.runtime.block_on(async {
-            let behind = until - Instant::now();
-            if behind > QUIET_STEP {
-                // The process was paused. Its clock has advanced meanwhile, so all timers are late at once.
-                advance(behind - STEP).await;
-            }
-            sleep_until(until).await;
-        });
+        // After a pause of the process, its clock has advanced, so all timers are late at once.
+        run_until(&self.runtime, until, |behind| (behind > QUIET_STEP).then(|| behind - STEP));
     }
 
     /// Lets the time pass until `until`, and runs no task.
