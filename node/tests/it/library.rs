@@ -20,7 +20,7 @@ use tokio::sync::mpsc;
 use tower::ServiceExt;
 
 use crate::harness::pair::{Pair, id_of, wait_for_members};
-use crate::harness::{TIMEOUT, Testbed, in_time, wait_until};
+use crate::harness::{Testbed, in_time, wait_until};
 use crate::system::WrappedSockets;
 
 #[test]
