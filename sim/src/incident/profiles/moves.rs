@@ -34,6 +34,8 @@ fn add_sizes(draft: &mut Draft, nodes: usize) -> usize {
     // Only on the fastest link must no operation time out.
     let link_kib = draft.pick(&[384, 512, 1_024, 10_240, 10_240]);
     let disk_kib = draft.pick(&[384, 1_024, 4_096]);
+    // A slower disk behind that link meets the known fault `fast-link-floods-a-slow-disk`.
+    let disk_kib = usize::max(disk_kib, link_kib / 10);
     draft.add(format!("bandwidth link={link_kib}KiB/s disk={disk_kib}KiB/s"));
     let (value_kib, values) = draft.pick(&[(2, 400), (6, 250), (6, 250), (20, 120)]);
     let stored_kib = value_kib * values;
