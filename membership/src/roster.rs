@@ -70,6 +70,11 @@ impl Member {
         self.owns().then_some(Ownership { weight: profile.weight, zone: profile.zone.as_deref() })
     }
 
+    /// What the member adds to [`Roster::owners_digest`].
+    pub(crate) fn owner_hash(&self) -> u128 {
+        self.ownership().map_or(0, |ownership| owner_hash(self.record.id(), ownership))
+    }
+
     /// Whether the member takes its share of the services and the work that it offers: it is present and ready, and its
     /// [weight for them](Record::service_weight) is not 0.
     pub fn serves(&self) -> bool {
@@ -309,8 +314,8 @@ impl Roster {
         let before = self.members.get(id).and_then(Member::ownership);
         let after = row.ownership();
         if before != after {
-            let hash = |ownership: Option<Ownership<'_>>| ownership.map_or(0, |ownership| owner_hash(id, ownership));
-            self.owners = self.owners.wrapping_sub(hash(before)).wrapping_add(hash(after));
+            let earlier_hash = self.members.get(id).map_or(0, Member::owner_hash);
+            self.owners = self.owners.wrapping_sub(earlier_hash).wrapping_add(row.owner_hash());
         }
         let before = self.members.get(id).and_then(Member::serving);
         let after = row.serving();

@@ -306,7 +306,7 @@ impl Swimring {
     /// # Errors
     /// If no member owns keys.
     pub fn owner(&self, key: &[u8]) -> Result<NodeId, swimring_ring::EmptyRing> {
-        self.view().owner_by_lease(self.hash(key))
+        self.view().ring().owner(self.hash(key))
     }
 
     /// The member that runs the calls and streams of `service` for `key`: the key's owner among the members that have
@@ -335,16 +335,13 @@ impl Swimring {
     /// Subscribes to ring changes. Each is sent before the view that uses the new ring. A receiver that falls behind
     /// gets an error with the number of missed changes.
     pub fn ring_changes(&self) -> broadcast::Receiver<RingChange> {
-        self.host.keep_ring_exclusive();
         self.host.ring_changes()
     }
 
     /// The arcs that this node loses, wins, and expects to lose or win: for applications that keep state by key.
     ///
-    /// Under the majority rule, a node that has called this or [`ring_changes`](Self::ring_changes) takes the arcs of a
-    /// crashed member only when that member's lease has ended. Its values then wait for about 5 s too.
+    /// In majority mode, it wins the arcs of a crashed member only when that member's lease has ended.
     pub fn arc_events(&self) -> ArcEvents {
-        self.host.keep_ring_exclusive();
         self.host.arc_events()
     }
 

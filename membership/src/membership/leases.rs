@@ -50,28 +50,34 @@ impl Membership {
     pub fn members_by_lease(&self) -> Option<Members> {
         self.leases.holders.first()?;
         let mut members = self.roster.members().clone();
-        for member in self.leaseholders().filter_map(|id| self.roster.get(id)) {
-            members.insert(member.record.id(), Member { state: State::Suspect, ..member.clone() });
+        for holder in self.leaseholders_as_suspects() {
+            members.insert(holder.record.id(), holder);
         }
         Some(members)
     }
 
-    /// Whether no present member relies on the times of 0.1.4.
-    pub(super) fn all_expect_quick_removals(&self) -> bool {
-        self.holds_for_all_present(|member| member.record.formats().contains(Formats::QUICK_REMOVAL))
+    /// The digest that the roster's owners would have if each leaseholder were still a suspect.
+    #[doc(hidden)]
+    pub fn owners_digest_by_lease(&self) -> u128 {
+        let hashes = self.leaseholders_as_suspects().map(|holder| holder.owner_hash());
+        hashes.fold(self.roster.owners_digest(), u128::wrapping_add)
     }
 
-    fn holds_for_all_present(&self, condition: impl Fn(&Member) -> bool) -> bool {
-        self.roster.iter().all(|(_, member)| !member.state.is_present() || condition(member))
+    fn leaseholders_as_suspects(&self) -> impl Iterator<Item = Member> {
+        let holders = self.leaseholders().filter_map(|id| self.roster.get(id));
+        holders.map(|holder| Member { state: State::Suspect, ..holder.clone() })
+    }
+
+    /// Whether no present member relies on the times of 0.1.4.
+    pub(super) fn all_expect_quick_removals(&self) -> bool {
+        let mut present = self.roster.iter().filter(|(_, member)| member.state.is_present());
+        present.all(|(_, member)| member.record.formats().contains(Formats::QUICK_REMOVAL))
     }
 
     /// For how long a member stays a suspect, whatever the evidence.
     pub(super) fn removal_delay(&self) -> Duration {
         let floor = if self.leases.enforces_floor { self.config.suspicion_floor } else { Duration::ZERO };
-        // A member that does not list its services serves them by the ring alone.
-        let may_leave_holder = self.leases.are_holders_respected
-            && self.all_expect_quick_removals()
-            && self.holds_for_all_present(|member| member.record.offers().services.is_some());
+        let may_leave_holder = self.leases.are_holders_respected && self.all_expect_quick_removals();
         if may_leave_holder { floor } else { floor.max(self.leases.length) }
     }
 

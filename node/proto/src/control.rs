@@ -62,8 +62,6 @@ pub struct Control {
     majority: Majority,
     /// Whether its saved values name no other member.
     has_saved_alone: bool,
-    /// See [`Control::keep_ring_exclusive`].
-    is_ring_exclusive: bool,
     gate: Gate,
     crash_loop: CrashLoop,
     rivals: Rivals,
@@ -136,7 +134,6 @@ impl Control {
             ejection: Ejection::default(),
             majority: Majority::new(Instance { node: me.id, life: process_id }, rng.fork(3)),
             has_saved_alone: false,
-            is_ring_exclusive: false,
             gate: Gate::default(),
             crash_loop: CrashLoop::default(),
             rivals: Rivals::default(),
@@ -377,7 +374,7 @@ impl Control {
     /// Passes events between membership, connections and reachability until no new ones follow.
     fn process_events(&mut self, now: Instant) {
         // Without epochs, values rely on the ring too.
-        self.membership.allow_leaseholders(self.majority.follows_epochs() && !self.is_ring_exclusive);
+        self.membership.allow_leaseholders(self.majority.follows_epochs());
         self.send_for_majority(now);
         self.send_for_ejection(now);
         while let Some(event) = self.membership.poll_event() {

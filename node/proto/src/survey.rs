@@ -219,7 +219,7 @@ pub fn conclude(view: &View, mut first: Answers, second: Answers, dead: Vec<Deat
     let views = compare_views(view, &first, &second);
     let reached_here =
         first.get(&me).and_then(|report| report.basics.as_ref()).map(|own| own.reached.clone()).unwrap_or_default();
-    let shares = view.ring().shares();
+    let shares = view.value_ring().shares();
     let present = view.members().filter(|member| member.state.is_present());
     let members = present.map(|member| {
         let id = member.record.id();

@@ -6,8 +6,8 @@ use std::time::Duration;
 use swimring_forwarder::wire::Scope;
 use swimring_forwarder::{Ownership, Resolution};
 use swimring_membership::ordered::OrderedMap;
-use swimring_membership::{Founding, Instance, Member, Members, Membership, NodeId, Peer, Phase, State};
-use swimring_ring::{EmptyRing, KeyHash, Placement, Ranking, Ring, RingMember};
+use swimring_membership::{Founding, Instance, Member, Members, Membership, NodeId, OfferId, Peer, Phase, State};
+use swimring_ring::{KeyHash, Placement, Ring, RingMember};
 
 pub use self::rings::{Owners, Rings, ring_member};
 use self::roles::Roles;
@@ -38,8 +38,10 @@ pub struct View {
     members: Members,
     /// `None`: the same as `members`.
     members_by_lease: Option<Members>,
-    ranking_by_lease: Arc<OnceLock<Ranking>>,
+    /// Those among `members_by_lease`.
     owners: Arc<Owners>,
+    /// Those among `members`.
+    value_owners: Arc<Owners>,
     /// Computed for the first call.
     roles: Arc<OnceLock<Roles>>,
     placement: Placement,
@@ -59,8 +61,11 @@ impl View {
         placement: Placement,
         rings: &Arc<Rings>,
     ) -> Self {
-        let same = held.filter(|held| held.are_those_of(membership.roster())).map(Arc::clone);
-        let owners = || rings.owners(placement, membership.roster(), held.map(Arc::as_ref));
+        let members = membership.roster().members();
+        let members_by_lease = membership.members_by_lease();
+        let with_leaseholders = members_by_lease.as_ref().unwrap_or(members);
+        let owners = rings.owners(placement, with_leaseholders, membership.owners_digest_by_lease(), held);
+        let value_owners = rings.owners(placement, members, membership.roster().owners_digest(), Some(&owners));
         Self {
             version: membership.roster().version(),
             digest: membership.roster().digest(),
@@ -72,10 +77,10 @@ impl View {
             founding: membership.founding(),
             fence: membership.fence(),
             agreement: None,
-            members: membership.roster().members().clone(),
-            members_by_lease: membership.members_by_lease(),
-            ranking_by_lease: Arc::default(),
-            owners: same.unwrap_or_else(owners),
+            members: members.clone(),
+            members_by_lease,
+            owners,
+            value_owners,
             roles: Arc::default(),
             placement,
             rings: Arc::clone(rings),
@@ -116,7 +121,7 @@ impl View {
         self.fence
     }
 
-    /// The members that own keys, sorted by id.
+    /// The members of the [ring](Self::ring), sorted by id.
     pub fn ring_members(&self) -> &Arc<[RingMember]> {
         self.owners.all()
     }
@@ -189,16 +194,6 @@ impl View {
     /// All members, as services and work see them: one that was removed is still a suspect until its lease has ended.
     pub(crate) fn members_by_lease(&self) -> impl Iterator<Item = &Member> {
         self.members_by_lease.as_ref().unwrap_or(&self.members).iter().map(|(_, member)| member)
-    }
-
-    /// The owner of `key` on a ring that still has the leaseholders.
-    #[doc(hidden)]
-    pub fn owner_by_lease(&self, key: KeyHash) -> Result<NodeId, EmptyRing> {
-        if !self.has_leaseholders() {
-            return self.ring().owner(key);
-        }
-        let owners = self.members_by_lease().filter(|member| member.owns()).map(ring_member);
-        self.ranking_by_lease.get_or_init(|| self.ring().ranking_of(owners)).owner(key).ok_or(EmptyRing)
     }
 
     /// Whether a member that was removed may still serve under its lease.
@@ -276,15 +271,21 @@ impl View {
         self.placement
     }
 
-    /// The ring of the members that own keys.
+    /// The ring of the members that own keys. In majority mode, a member that is down stays on it until its lease has ended.
     pub fn ring(&self) -> &Arc<Ring> {
         self.owners.ring(&self.rings, self.placement)
+    }
+
+    /// The ring that stores follow. It lacks the leaseholders, so only what epochs protect may use it.
+    #[doc(hidden)]
+    pub fn value_ring(&self) -> &Arc<Ring> {
+        self.value_owners.ring(&self.rings, self.placement)
     }
 
     /// The member that runs the calls and streams of `service` for `key`: the key's owner among the members that have
     /// registered the service. `None` while none of them is ready.
     pub fn owner_of(&self, service: &str, key: KeyHash) -> Option<NodeId> {
-        self.routes(service).owner(key)
+        self.routes_by_id(Some(OfferId::of(service))).owner(key)
     }
 
     /// The process that gets a call for `key`, if the ring decides.

@@ -148,8 +148,8 @@ impl Host {
             .as_bytes()
     }
 
-    pub fn owner(&self, key: &[u8]) -> Result<NodeId, swimring_ring::EmptyRing> {
-        self.view().ring().owner(self.hash(key))
+    pub fn owner_of_value(&self, key: &[u8]) -> Result<NodeId, swimring_ring::EmptyRing> {
+        self.view().value_ring().owner(self.hash(key))
     }
 
     pub fn events(&self) -> broadcast::Receiver<Event> {
@@ -162,13 +162,6 @@ impl Host {
 
     pub async fn wait_for(&self, is_true: impl FnMut(&View) -> bool) -> Option<Arc<View>> {
         self.0.gossip.published.wait_for(is_true).await
-    }
-
-    /// Under the majority rule, a member now stays in this node's ring until its lease has ended.
-    pub fn keep_ring_exclusive(&self) {
-        if let Some(majority) = &self.0.calls.majority {
-            majority.note_follower_of_ring();
-        }
     }
 
     pub fn ring_changes(&self) -> broadcast::Receiver<RingChange> {

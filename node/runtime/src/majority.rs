@@ -30,8 +30,6 @@ pub struct MajorityState {
     absent_at_first: OnceLock<Vec<NodeId>>,
     /// What the store tells the gossip thread in turn.
     store: Lock<StoreStatus>,
-    /// Whether the application has subscribed to the changes of the ring.
-    is_ring_followed: AtomicBool,
 }
 
 /// Whether a call for a key may go ahead, has to wait for the majority, or fails.
@@ -106,14 +104,6 @@ impl MajorityState {
 
     pub(crate) fn store_status(&self) -> StoreStatus {
         *self.store.lock()
-    }
-
-    pub(crate) fn note_follower_of_ring(&self) {
-        self.is_ring_followed.store(true, Ordering::Relaxed);
-    }
-
-    pub(crate) fn is_ring_followed(&self) -> bool {
-        self.is_ring_followed.load(Ordering::Relaxed)
     }
 
     pub fn standing(&self) -> Standing {

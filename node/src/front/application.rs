@@ -48,6 +48,10 @@ pub(super) enum Health {
 }
 
 impl Health {
+    pub(super) fn keeps_keys(self) -> bool {
+        matches!(self, Self::Healthy | Self::Failing)
+    }
+
     /// The value of the tag. Other releases read it, so the spelling stays.
     pub(super) fn name(self) -> &'static str {
         match self {

@@ -10,7 +10,7 @@ use super::application::{Application, Health, TAG};
 use super::connections::{IDLE_MAX, Instance};
 use super::routing::{Affinity, MemberStatus, Route, Routes};
 use crate::membership::{Phase, State};
-use crate::{NodeId, Swimring, View};
+use crate::{Member, NodeId, Swimring, View};
 
 /// The instances under one view.
 pub(super) struct Instances {
@@ -26,8 +26,10 @@ impl Instances {
     pub(super) fn of(node: &Swimring, near: Option<&Arc<Application>>, before: Option<&Self>) -> Self {
         let view = node.view();
         let mut members = BTreeMap::new();
+        let mut leaseholders = Vec::new();
         let mut all = BTreeMap::new();
-        for member in view.members().filter(|member| member.is_in_service()) {
+        let is_on_ring = |member: &Member| view.owners().get(member.record.id()).is_some();
+        for member in view.members().filter(|member| member.is_in_service() || is_on_ring(member)) {
             let Some((_, health)) = member.record.profile().tags.iter().find(|(key, _)| key == TAG) else { continue };
             let process = member.record.instance();
             let status = MemberStatus {
@@ -35,7 +37,11 @@ impl Instances {
                 is_cordoned: member.record.phase() == Phase::Draining,
                 is_suspect: member.state == State::Suspect,
             };
-            members.insert(process.node, status);
+            if member.is_in_service() {
+                members.insert(process.node, status);
+            } else if status.health.keeps_keys() {
+                leaseholders.push(process.node);
+            }
             let instance = match before.and_then(|before| before.all.get(&process.node)) {
                 Some(known) if known.process == process => Arc::clone(known),
                 _ if process.node == node.id() => Arc::new(Instance::new(process, near.cloned())),
@@ -43,7 +49,7 @@ impl Instances {
             };
             all.insert(process.node, instance);
         }
-        Self { view, routes: Routes { me: node.id(), members }, all, turn: AtomicU64::new(0) }
+        Self { view, routes: Routes { me: node.id(), members, leaseholders }, all, turn: AtomicU64::new(0) }
     }
 
     pub(super) fn choose(&self, affinity: Affinity, tried: &[NodeId]) -> Option<(Route, &Arc<Instance>)> {
@@ -62,7 +68,7 @@ impl Instances {
 
     /// Whether clients keep their own connections to an instance. Like sessions, their logins outlast failed checks.
     pub(super) fn keeps_logins(&self, id: NodeId) -> bool {
-        self.routes.members.get(&id).is_some_and(|status| matches!(status.health, Health::Healthy | Health::Failing))
+        self.routes.members.get(&id).is_some_and(|status| status.health.keeps_keys())
     }
 
     /// The name of the member beside an instance.

@@ -33,6 +33,8 @@ pub(super) struct MemberStatus {
 pub(super) struct Routes {
     pub(super) me: NodeId,
     pub(super) members: BTreeMap<NodeId, MemberStatus>,
+    /// Members that are down, and may still serve their keys behind a partition. Requests for these keys wait.
+    pub(super) leaseholders: Vec<NodeId>,
 }
 
 /// Where a request goes.
@@ -55,11 +57,12 @@ impl Routes {
         let health = |id: &NodeId| {
             if tried.contains(id) { None } else { self.members.get(id).map(|status| status.health) }
         };
-        let keeps_keys = |id: &NodeId| matches!(health(id), Some(Health::Healthy | Health::Failing));
+        let keeps_keys = |id: &NodeId| health(id).is_some_and(Health::keeps_keys);
+        let may_serve_keys = |id: &NodeId| keeps_keys(id) || self.leaseholders.contains(id);
         let takes_any = |id: &NodeId| health(id) == Some(Health::Healthy) || keeps_keys(id) && !self.has_healthy();
         let bound = |to| Route { to, is_bound: true };
         match affinity {
-            Affinity::Key(hash) => return first_owner(ring, hash, keeps_keys).map(bound),
+            Affinity::Key(hash) => return first_owner(ring, hash, may_serve_keys).map(bound),
             // Even if it is unhealthy. Its node knows better than gossip, and a session must not end by mistake.
             Affinity::Pin { at, .. } if health(&at).is_some_and(|health| health != Health::Leaving) => {
                 return Some(bound(at));
@@ -126,7 +129,7 @@ mod tests {
     /// The routes of member 1, in a cluster whose members are numbered from 1.
     fn routes(healths: &[Health]) -> Routes {
         let status = |health: &Health| MemberStatus { health: *health, is_cordoned: false, is_suspect: false };
-        Routes { me: id(1), members: (1..).map(id).zip(healths.iter().map(status)).collect() }
+        Routes { me: id(1), members: (1..).map(id).zip(healths.iter().map(status)).collect(), leaseholders: Vec::new() }
     }
 
     #[test]
@@ -160,6 +163,15 @@ mod tests {
         assert_eq!(to(&one_healthy, Affinity::None, &[id(3)]), None, "the healthy one is only full");
         assert!(one_healthy.keeps(&ring, key, id(2)));
         assert_eq!(to(&routes(&[Health::Unhealthy, Health::Failing, Health::Leaving]), Affinity::None, &[]), Some(2));
+    }
+
+    #[test]
+    fn a_leaseholder_keeps_its_keys_and_gets_no_other_request() {
+        let ring = ring(&[1, 2]);
+        let routes = Routes { leaseholders: vec![id(2)], ..routes(&[Health::Healthy]) };
+        let hash = (0..256).map(|arc| KeyHash(arc << 56)).find(|hash| ring.owner(*hash) == Ok(id(2))).unwrap();
+        let to = |affinity| routes.choose(&ring, affinity, &[], |_| 0).map(|route| route.to);
+        assert_eq!([Affinity::Key(hash), pin(2), Affinity::None].map(to), [2, 1, 1].map(id).map(Some));
     }
 
     #[test]

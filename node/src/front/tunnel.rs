@@ -51,6 +51,8 @@ pub(super) async fn open(
     }
     let mut io = match stream {
         Ok(stream) => stream.into_io(),
+        // It is down, but keeps its keys until its lease has ended.
+        Err(Why::Gone) if node.view().owners().get(member).is_some() => return Err(Unavailable::Busy),
         Err(Why::Gone | Why::Refused(Refusal::NoService)) => return Err(Unavailable::Refuses),
         Err(_) => return Err(Unavailable::Busy),
     };

@@ -155,7 +155,7 @@ fn name_of(node: &Swimring, id: NodeId) -> Option<String> {
 }
 
 fn owner_of(node: &Swimring, key: &[u8]) -> Option<String> {
-    node.host.owner(key).ok().and_then(|id| name_of(node, id))
+    node.host.owner_of_value(key).ok().and_then(|id| name_of(node, id))
 }
 
 pub(crate) fn bad_key() -> Response {

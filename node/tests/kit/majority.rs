@@ -1,5 +1,6 @@
 //! With the majority rule, at most one side of a partition continues, and changes of the members need no operator.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -52,6 +53,7 @@ fn the_small_side_stops_before_the_large_one_takes_over_and_that_calls_no_value_
         let cut_at = sim.elapsed();
         while small.iter().any(Swimring::is_ready) {
             assert!(sim.elapsed() < cut_at + 5 * SECOND);
+            assert!(large.iter().all(|node| node.view().ring_members().len() == 5), "keys have two owners");
             assert!(large.iter().all(|node| owners_at(node) == owners), "keys have two owners");
             sleep(SECOND / 50).await;
         }
@@ -91,10 +93,12 @@ fn calls_and_arcs_of_a_crashed_member_wait_for_its_lease_but_its_values_do_not()
             let has_calls = || (0..KEYS).any(|key| nodes[0].owner_of("echo", &key.to_le_bytes()) == Some(dead));
             sim.kill(2).await;
             let (read, ()) = tokio::join!(tokio::time::timeout(4 * SECOND, read_all(&nodes[0])), sleep(4 * SECOND));
-            assert_eq!(nodes[0].view().ring_members().len(), if follows_arcs { 3 } else { 2 });
-            assert!(follows_arcs || read == Ok(vec![Ok(Some(1)); KEYS as usize]));
+            assert_eq!(nodes[0].view().ring_members().len(), 3);
+            assert_eq!(read, Ok(vec![Ok(Some(1)); KEYS as usize]));
             assert!(has_calls());
+            let of_values = Arc::downgrade(nodes[0].view().value_ring());
             sim.settled().await;
+            assert!(of_values.ptr_eq(&Arc::downgrade(nodes[0].view().ring())), "a failover builds one ring");
             assert!(!has_calls());
         });
     }

@@ -108,7 +108,7 @@ impl Store {
         let mut new = matches!(command, Command::Put { .. }).then(|| content(&key, &value));
         // A service that only some members have gets keys whose values are elsewhere. Those are passed on like keys that have moved.
         let is_at_its_owner = request.scope == Scope::Owner && !sabotage::calls_are_misrouted();
-        let misrouted = !is_at_its_owner && request.view.ring().owner(key_hash) != Ok(request.view.me().node);
+        let misrouted = !is_at_its_owner && request.view.value_ring().owner(key_hash) != Ok(request.view.me().node);
         let mode = if misrouted { Mode::Anywhere } else { Mode::Normal };
         let flag = if misrouted { MISROUTED } else { 0 };
         let options = WriteOptions { expires: None, copies: self.copies(), awaits_copies: true };

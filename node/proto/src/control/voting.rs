@@ -126,12 +126,6 @@ impl Control {
         self.command_majority(now, |majority| majority.obey(expected));
     }
 
-    /// The application keeps state of its own by the ring. So a member stays in it until its lease has ended.
-    #[doc(hidden)]
-    pub fn keep_ring_exclusive(&mut self) {
-        self.is_ring_exclusive = true;
-    }
-
     /// The seeds may leave out members that are down. Under the rule, one silent seed then delays a founding: it may stand for a whole cluster.
     #[doc(hidden)]
     pub fn note_listed_seeds(&mut self, now: Instant) {

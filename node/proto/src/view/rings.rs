@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 
 use swimring_membership::ordered::OrderedMap;
-use swimring_membership::{Member, Members, NodeId, Roster};
+use swimring_membership::{Member, Members, NodeId};
 use swimring_ring::{Placement, Ring, RingMember};
 
 /// Owners and their rings, by digest. Equal views of one process share them, and so do the nodes of a simulation.
@@ -27,11 +27,19 @@ struct Cache {
 const RECENT_MAX: usize = 8;
 
 impl Rings {
-    /// Returns the owners among the members of `roster`. The ring of the owners `before` them may become the base of
+    /// Returns the owners among `members`, which have this digest. The ring of the owners `before` them may become the base of
     /// theirs.
-    pub(super) fn owners(&self, placement: Placement, roster: &Roster, before: Option<&Owners>) -> Arc<Owners> {
+    pub(super) fn owners(
+        &self,
+        placement: Placement,
+        members: &Members,
+        digest: u128,
+        before: Option<&Arc<Owners>>,
+    ) -> Arc<Owners> {
+        if let Some(same) = before.filter(|before| before.digest == digest) {
+            return Arc::clone(same);
+        }
         let mut held = self.lock();
-        let digest = roster.owners_digest();
         if let Some(owners) = held.owners.get(&(placement.arcs_log2, digest)).and_then(Weak::upgrade) {
             return owners;
         }
@@ -42,7 +50,7 @@ impl Rings {
         let before = before.map(|held| held.ring.get().map_or_else(|| Weak::clone(&held.before), Arc::downgrade));
         let owners = Arc::new(Owners {
             digest,
-            members_of_roster: roster.members().clone(),
+            members_of_roster: members.clone(),
             before: before.unwrap_or_default(),
             ..Owners::default()
         });
@@ -144,11 +152,6 @@ impl Owners {
     /// Their ring, which is built on the first call.
     pub(super) fn ring(&self, rings: &Rings, placement: Placement) -> &Arc<Ring> {
         self.ring.get_or_init(|| rings.ring(placement, self.all(), &self.before))
-    }
-
-    /// Whether these are the owners among the members of `roster`.
-    pub(super) fn are_those_of(&self, roster: &Roster) -> bool {
-        self.digest == roster.owners_digest()
     }
 
     /// Creates owners from a list.

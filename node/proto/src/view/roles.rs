@@ -40,20 +40,20 @@ pub(super) struct Role {
 
 impl Roles {
     pub(super) fn of(view: &View) -> Self {
-        if runs_one_program(view) && !view.has_leaseholders() {
+        if runs_one_program(view) {
             return Self::default();
         }
         let services: OrderedSet<OfferId> =
             view.members().flat_map(|member| services_of(&member.record)).copied().collect();
-        let has_unlisted_owner = view.members().any(|member| member.owns() && !lists_its_services(member));
+        let has_unlisted_owner = view.members_by_lease().any(|member| member.owns() && !lists_its_services(member));
         let mut roles = OrderedMap::new();
         for service in services {
             let serves = |member: &Member| member.serves() && member.record.offers().lists(service);
             let servers: Vec<RingMember> =
                 view.members_by_lease().filter(|member| serves(member)).map(server).collect();
-            let mut listing = view.members().filter(|member| lists_its_services(member));
+            let mut listing = view.members_by_lease().filter(|member| lists_its_services(member));
             let is_the_ring = !servers.is_empty() && listing.all(|member| serves(member) == member.owns());
-            if !is_the_ring || view.has_leaseholders() {
+            if !is_the_ring {
                 roles.insert(service, Role { servers, has_unlisted_owner, ranking: OnceLock::new() });
             }
         }

@@ -4,7 +4,7 @@ use swimring_forwarder::wire::Scope;
 use swimring_forwarder::{Ownership, Resolution};
 use swimring_membership::codec::Blob;
 use swimring_membership::{Member, NodeId, OfferId};
-use swimring_ring::KeyHash;
+use swimring_ring::{KeyHash, Ring};
 
 use super::View;
 use super::roles::{Role, Roles, listed_id, lists_its_services};
@@ -14,6 +14,8 @@ use super::roles::{Role, Roles, listed_id, lists_its_services};
 #[derive(Copy, Clone, Debug)]
 pub struct Routes<'v> {
     view: &'v View,
+    /// Built-in services follow the values.
+    is_built_in: bool,
     /// `None`: the ring decides.
     role: Option<(OfferId, &'v Role)>,
 }
@@ -23,18 +25,19 @@ impl View {
     #[doc(hidden)]
     #[inline]
     pub fn routes(&self, service: &str) -> Routes<'_> {
-        if self.roles().is_empty() { self.ring_routes() } else { self.routes_by_id(listed_id(service)) }
+        let is_same_for_all = self.roles().is_empty() && !self.has_leaseholders();
+        if is_same_for_all { self.ring_routes() } else { self.routes_by_id(listed_id(service)) }
     }
 
     /// The routes of the service with this [`listed_id`].
     #[doc(hidden)]
     pub fn routes_by_id(&self, service: Option<OfferId>) -> Routes<'_> {
         let role = service.and_then(|service| Some((service, self.roles().get(service)?)));
-        Routes { view: self, role }
+        Routes { view: self, is_built_in: service.is_none(), role }
     }
 
     pub(super) fn ring_routes(&self) -> Routes<'_> {
-        Routes { view: self, role: None }
+        Routes { view: self, is_built_in: false, role: None }
     }
 
     #[inline]
@@ -44,6 +47,11 @@ impl View {
 }
 
 impl Routes<'_> {
+    #[inline]
+    fn ring(&self) -> &Ring {
+        if self.is_built_in { self.view.value_ring() } else { self.view.ring() }
+    }
+
     /// Whether the ring alone decides.
     pub fn is_the_ring(self) -> bool {
         self.role.is_none()
@@ -52,7 +60,7 @@ impl Routes<'_> {
     /// The member that owns the key.
     #[inline]
     pub fn owner(self, key: KeyHash) -> Option<NodeId> {
-        let on_ring = self.view.ring().owner(key).ok();
+        let on_ring = self.ring().owner(key).ok();
         match self.role {
             None => on_ring,
             Some((_, role)) => self.owner_in(role, key, on_ring),
@@ -77,7 +85,7 @@ impl Routes<'_> {
     pub fn owners(self, key: KeyHash, count: usize) -> Vec<NodeId> {
         let owners = match self.role_of_first_owners() {
             Some(role) => role.ranking(self.view).owners(key, count),
-            None => self.view.ring().owners(key, count),
+            None => self.ring().owners(key, count),
         };
         owners.iter().map(|owner| owner.id).collect()
     }
@@ -85,7 +93,7 @@ impl Routes<'_> {
     fn is_among_first_owners(self, id: NodeId, key: KeyHash, count: usize) -> bool {
         match self.role_of_first_owners() {
             Some(_) => self.owners(key, count).contains(&id),
-            None => self.view.ring().place(key, id).is_some_and(|rank| rank < count),
+            None => self.ring().place(key, id).is_some_and(|rank| rank < count),
         }
     }
 

@@ -52,11 +52,11 @@ async fn woken(redis: &Redis, waiter: Waiter) {
     let host = redis.host();
     let key_hash = host.hash(tag(&waiter.key.0));
     // Without an owner, the next attempt waits for one.
-    let Ok(owner) = host.view().ring().owner(key_hash) else { return };
+    let Ok(owner) = host.view().value_ring().owner(key_hash) else { return };
     tokio::select! {
         biased;
         () = redis.common.waiters.watch(host, owner, waiter) => {}
-        _ = host.wait_for(|view| view.ring().owner(key_hash) != Ok(owner)) => {}
+        _ = host.wait_for(|view| view.value_ring().owner(key_hash) != Ok(owner)) => {}
     }
 }
 

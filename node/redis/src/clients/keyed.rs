@@ -215,7 +215,7 @@ pub(super) async fn run_single(
     }
     let view = redis.host().view();
     let key_hash = redis.host().hash(tag(&command[1]));
-    let owner = view.ring().owner(key_hash).ok()?;
+    let owner = view.value_ring().owner(key_hash).ok()?;
     // Writes for this node share a call as well: their copies then leave in the packets of the other calls.
     if owner != view.me().node || !is_read {
         drop(view);

@@ -270,9 +270,9 @@ fn dead_members(node: &Host) -> OrderedSet<String> {
 
 async fn ask_owners(node: &Host, from: &Position) -> Result<Page, Failed> {
     let view = node.view();
-    let owners = view.ring().members().iter().filter(|member| member.weight > 0);
+    let owners = view.value_ring().members().iter().filter(|member| member.weight > 0);
     let owners: Vec<_> = owners.map(|member| member.id).collect();
-    let question = encode(&Question::new(node, view.ring().digest(), from, owners.len())?);
+    let question = encode(&Question::new(node, view.value_ring().digest(), from, owners.len())?);
     let options = CallOptions::new(SERVICE, "export", question, ANSWER_TIMEOUT).idempotent(true);
     let calls = owners.iter().map(|owner| parcels::ask(node.calls(), options.clone().at(*owner, Scope::Members)));
     let parts = owners

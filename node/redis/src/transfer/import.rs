@@ -221,7 +221,7 @@ async fn send_missing(
     for (at, verdict) in verdicts.iter_mut().enumerate().filter(|(_, verdict)| verdict.is_none()) {
         let record = &records[at];
         let key = KeyParts::of(&record.key.0).ok_or_else(|| Failed::ForGood("a key is not valid".into()))?;
-        let owner = view.ring().owner(node.hash(key.routing_key())).map_err(|_| Failed::no_owner())?;
+        let owner = view.value_ring().owner(node.hash(key.routing_key())).map_err(|_| Failed::no_owner())?;
         if record.expires_ms.is_some_and(|at| at <= unix_ms) {
             *verdict = Some(Verdict::Expired);
         } else if is_too_long(redis, record) {

@@ -74,7 +74,7 @@ async fn prefill(calls: &Calls, keeper: &dyn Keeper) {
 async fn await_other_joiners(calls: &Calls, published: &Published, preparing_took: Duration) {
     let view = calls.view();
     let patience = PendingChanges::of(&view).patience_of_joiner(preparing_took);
-    let ring = view.ring().digest();
+    let ring = view.value_ring().digest();
     drop(view);
-    _ = tokio::time::timeout(patience, published.wait_for(|view| view.ring().digest() != ring)).await;
+    _ = tokio::time::timeout(patience, published.wait_for(|view| view.value_ring().digest() != ring)).await;
 }

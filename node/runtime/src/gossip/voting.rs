@@ -14,9 +14,6 @@ impl Driver {
             self.control.command_majority(now, |majority| majority.handle_stored(stored));
         }
         if let Some(state) = &self.majority {
-            if state.is_ring_followed() {
-                self.control.keep_ring_exclusive();
-            }
             self.control.set_store_status(now, state.store_status());
         }
     }

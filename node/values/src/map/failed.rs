@@ -80,7 +80,7 @@ impl Values {
         let view = calls.view();
         let has_effects =
             |owner: &_| view.member(*owner).is_some_and(|member| member.record.formats().contains(Formats::EFFECTS));
-        let owners = view.ring().members().iter().filter(|member| member.weight > 0).map(|member| member.id);
+        let owners = view.value_ring().members().iter().filter(|member| member.weight > 0).map(|member| member.id);
         let options = CallOptions::new(SERVICE, "effects", encode(&name), CALL_TIMEOUT).idempotent(true);
         let ask = async |owner| {
             let body = calls.call_boxed(options.clone().at(owner, Scope::Members)).await.into_result()?;

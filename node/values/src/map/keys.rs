@@ -158,9 +158,9 @@ impl RawMap {
             }
             let view = calls.view();
             let owners: Vec<_> =
-                view.ring().members().iter().filter(|member| member.weight > 0).map(|member| member.id).collect();
+                view.value_ring().members().iter().filter(|member| member.weight > 0).map(|member| member.id).collect();
             let limit = limit.map(|limit| limit.div_ceil(owners.len().max(1) as u64));
-            let question = encode(&Question { map: &self.name, ring: view.ring().digest(), from, limit });
+            let question = encode(&Question { map: &self.name, ring: view.value_ring().digest(), from, limit });
             let options =
                 CallOptions::new(SERVICE, "keys", question, deadline.since(calls.clock.now())).idempotent(true);
             let responses =

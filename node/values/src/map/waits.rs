@@ -105,7 +105,7 @@ impl RawMap {
         let key = &options.payload.key;
         loop {
             // The node that answers is another one while this node's view is behind.
-            let expected = values.host().owner(key);
+            let expected = values.host().owner_of_value(key);
             let (ended, owner) = tokio::select! {
                 biased;
                 () = callers.closed() => return None,
@@ -120,7 +120,7 @@ impl RawMap {
                 tokio::select! {
                     biased;
                     () = callers.closed() => {}
-                    _ = values.host().wait_for(|view| view.ring().owner(hash) != expected) => {}
+                    _ = values.host().wait_for(|view| view.value_ring().owner(hash) != expected) => {}
                     () = tokio::time::sleep(expires_ms.map_or(Duration::MAX, Duration::from_millis)) => {}
                 }
             });
@@ -139,7 +139,8 @@ impl RawMap {
         let calls = self.values.calls();
         let mut retries = Self::retries(Instant::from_nanos(u64::MAX));
         loop {
-            let owner = self.values.host().owner(&options.payload.key).map_or(0, |owner| owner.to_u128() as usize);
+            let owner =
+                self.values.host().owner_of_value(&options.payload.key).map_or(0, |owner| owner.to_u128() as usize);
             let permit = waits.questions[owner % waits.questions.len()].acquire().await;
             let number = waits.questions_so_far.fetch_add(1, Ordering::SeqCst);
             let response = calls.call_boxed(CallOptions { timeout: CALL_TIMEOUT, ..options.clone() }).await;

@@ -57,7 +57,7 @@ impl Store {
 
     fn observe_at(&self, now: Instant, view: &View, retaken: bool) {
         let layout = Layout::new(GROUPS_LOG2, view.placement().arcs_log2);
-        let digest = view.ring().digest();
+        let digest = view.value_ring().digest();
         let known = self.lock().owned.clone().filter(|(of, _)| *of == digest).map(|(_, owned)| owned);
         // Without the lock, because it looks at all arcs.
         let mut cluster = ClusterView::of(view, layout, known.as_ref(), retaken);

@@ -40,7 +40,7 @@ impl Store {
     fn failover_fill(&self, counts: &DataCounts) -> Option<f64> {
         let calls = self.calls()?;
         let view = calls.view();
-        let members = view.ring().members();
+        let members = view.value_ring().members();
         let weight = |member: &RingMember| f64::from(member.weight);
         let own = members.iter().find(|member| member.id == view.me().node)?;
         let others = Vec::from_iter(members.iter().filter(|member| member.id != own.id).map(weight));

@@ -55,7 +55,7 @@ pub(super) fn group_by_owner<'a>(redis: &Redis, parts: &[Part<'a>]) -> Vec<Owner
     // The position of each owner's last batch.
     let mut last_batches = OrderedMap::new();
     for together in parts.chunk_by(Part::is_beside) {
-        let owner = view.ring().owner(together[0].key_hash).ok();
+        let owner = view.value_ring().owner(together[0].key_hash).ok();
         let is_program = together.iter().any(|part| part.of.step.is_some());
         let at = last_batches.entry(owner).or_insert(batches.len());
         if is_program || batches.get(*at).is_none_or(OwnerBatch::is_full) {

@@ -109,7 +109,7 @@ pub(super) async fn ask(node: &Host, lists: &Lists, from: &Position) -> Result<P
     for list in lists.earlier().chain([lists.present()]) {
         check_complete(&list, &parts, node.has_majority())?;
     }
-    Ok(join(from, keep_latest(view.ring().placement(), parts)))
+    Ok(join(from, keep_latest(view.value_ring().placement(), parts)))
 }
 
 /// Fails unless the parts have all writes that were acknowledged in the epoch of a list.

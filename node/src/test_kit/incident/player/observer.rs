@@ -97,7 +97,7 @@ impl Stage {
             is_bystander: is_refused(&node)
                 || view.member(node.id()).is_some_and(|own| own.record.profile().weight == 0),
             present: self.present_in(&view).into_values().collect(),
-            ring: Some(self.record_ring(&node, view.ring())),
+            ring: Some(self.record_ring(&node, view.value_ring())),
             ring_of_epoch: ring_of_epoch(&view).map(|ring| self.record_ring(&node, &ring)),
             voters: standing.voters,
             has_vote: standing.has_vote,
@@ -150,7 +150,7 @@ impl Stage {
         members.retain(|member| running.contains(member));
         if members.len() < running.len() {
             for view in members.clone().into_iter().map(|member| self.sim.node(member).view()) {
-                let owner = view.ring().owner(hash).ok().and_then(|owner| view.member(owner));
+                let owner = view.value_ring().owner(hash).ok().and_then(|owner| view.member(owner));
                 members
                     .extend(self.numbers_of(owner.into_iter()).into_values().filter(|owner| running.contains(owner)));
             }

@@ -109,7 +109,7 @@ impl PresentMember {
 impl ClusterView {
     /// What a view says. `owned`: the cells of an earlier one, if the ring is the same.
     pub(crate) fn of(view: &View, layout: Layout, owned: Option<&Arc<Cells>>, retaken: bool) -> Self {
-        let ring = Arc::clone(view.ring());
+        let ring = Arc::clone(view.value_ring());
         let me = view.me().node;
         let owned = owned.map_or_else(|| Arc::new(Cells::owned(layout, &ring, me)), Arc::clone);
         let own_formats = view.member(me).map_or(Formats::OWN, |own| own.record.formats());
