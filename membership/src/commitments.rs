@@ -1,6 +1,10 @@
 //! What other members have to respect about a member, whatever its phase. Part of its record.
 
+use core::time::Duration;
+
 use serde::{Deserialize, Serialize};
+
+use crate::membership::scaled_to_cluster;
 
 /// The default is what a record of 0.1.4 or earlier says.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -10,4 +14,27 @@ pub struct Commitments {
     pub stops_tasks: bool,
     /// Its keys are linearizable. A new member that would end that takes no keys.
     pub follows_epochs: bool,
+    /// For how long work in other processes may outlive it. Like all fields after 0.1.5, it is appended to the record separately.
+    #[serde(skip)]
+    #[doc(hidden)]
+    pub base_lease: BaseLease,
+}
+
+/// A bound for a member's [liveness lease](crate::Membership::stall_limit) that does not change with the cluster.
+#[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
+#[doc(hidden)]
+pub struct BaseLease {
+    /// In a cluster of up to ten members. 0: unknown.
+    ms: u32,
+}
+
+impl BaseLease {
+    pub(crate) fn new(length: Duration) -> Self {
+        Self { ms: length.as_millis().try_into().unwrap_or(u32::MAX) }
+    }
+
+    /// The longest lease in a cluster of this size.
+    pub fn among(self, members: usize) -> Duration {
+        scaled_to_cluster(Duration::from_millis(self.ms.into()), members)
+    }
 }

@@ -49,6 +49,7 @@ use self::purpose::Purpose;
 use self::reconcile::Reconciler;
 use self::relay::RelayRequest;
 use self::suspicion::Suspicion;
+pub(crate) use self::suspicion::scaled_to_cluster;
 use self::updates::{LEAP_EVERY, LEAPS_AT_ONCE};
 use crate::codec::Malformed;
 use crate::event::{Event, Stats};

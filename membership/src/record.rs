@@ -25,7 +25,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::codec::{self, Malformed};
 use crate::offers::OFFERS_BYTES_MAX;
-use crate::{Commitments, Formats, Impairment, Incarnation, Name, NodeId, Offers, Peer};
+use crate::{BaseLease, Commitments, Formats, Impairment, Incarnation, Name, NodeId, Offers, Peer};
 
 /// The most tags of a node.
 pub const TAGS_MAX: usize = 16;
@@ -190,7 +190,9 @@ impl Appended {
     fn encode(&self, bytes: &mut Vec<u8>) {
         let Self { formats, offers, impairment, commitments } = self;
         codec::encode(formats, bytes);
-        if *commitments != Commitments::default() {
+        if commitments.base_lease != BaseLease::default() {
+            codec::encode(&(offers, impairment, commitments, commitments.base_lease), bytes);
+        } else if *commitments != Commitments::default() {
             codec::encode(&(offers, impairment, commitments), bytes);
         } else if impairment.is_some() {
             codec::encode(&(offers, impairment), bytes);
@@ -252,7 +254,8 @@ impl Record {
         let impairment: Option<Impairment> = codec::decode_appended(&mut appended);
         // The ring follows the phase alone, as in earlier releases.
         let impairment = impairment.filter(|impairment| !impairment.is_ejected || body.phase != Phase::Ready);
-        let commitments = codec::decode_appended(&mut appended);
+        let mut commitments: Commitments = codec::decode_appended(&mut appended);
+        commitments.base_lease = codec::decode_appended(&mut appended);
         let name = Name::new(&body.name).map_err(|_| Malformed::OutOfRange("name"))?;
         if body.incarnation.boot == 0 {
             return Err(Malformed::OutOfRange("boot"));

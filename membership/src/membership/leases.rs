@@ -7,7 +7,7 @@ use core::time::Duration;
 
 use super::{Membership, Timer};
 use crate::ordered::OrderedSet;
-use crate::{Formats, Instant, Member, Members, NodeId, State};
+use crate::{BaseLease, Formats, Instant, Member, Members, NodeId, State};
 
 #[derive(Debug, Default)]
 pub(super) struct Leases {
@@ -31,6 +31,13 @@ impl Membership {
     #[doc(hidden)]
     pub fn expect_leases(&mut self, length: Duration) {
         self.leases.length = length;
+    }
+
+    /// What this node's settings make of its liveness lease.
+    #[doc(hidden)]
+    pub fn base_lease(&self) -> BaseLease {
+        let longest_period = self.config.probe_period.max(self.config.probe_period_small);
+        BaseLease::new(self.config.suspicion_floor.max(longest_period * self.config.suspicion_multiplier))
     }
 
     /// Sets whether a member may be removed before its lease has ended.

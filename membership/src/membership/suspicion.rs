@@ -126,14 +126,19 @@ impl TimeoutBounds {
 impl Config {
     /// The bounds of the suspicion timeout in a cluster of `members`.
     pub(super) fn suspicion_timeout(&self, members: usize) -> TimeoutBounds {
-        let scale = log10_milli(u32::try_from(members).unwrap_or(u32::MAX)).max(1_000);
-        let scaled = self.period(members) * self.suspicion_multiplier / 1_000 * scale;
+        let scaled = scaled_to_cluster(self.period(members) * self.suspicion_multiplier, members);
         let min = scaled.max(self.suspicion_floor);
         // With too few other members to confirm a suspicion, the minimum applies from the start.
         let others = members.saturating_sub(2);
         let confirmations = if others < self.confirmations as usize { 0 } else { self.confirmations };
         TimeoutBounds { min, max: min.max(scaled * self.suspicion_stretch), confirmations }
     }
+}
+
+/// A time grows with the logarithm of the cluster's size, from ten members on.
+pub(crate) fn scaled_to_cluster(time: Duration, members: usize) -> Duration {
+    let scale = log10_milli(u32::try_from(members).unwrap_or(u32::MAX)).max(1_000);
+    time / 1_000 * scale
 }
 
 impl Membership {

@@ -17,11 +17,13 @@ use swimring_membership::{
 use self::detectors::Announcement;
 use crate::ejection::{self, Ejection};
 use crate::eligibility::crash_loop::CrashLoop;
-use crate::eligibility::{Eligibility, Gate, Reason, Reasons, Rivals};
+use crate::eligibility::{Eligibility, Gate, Reason, Reasons};
 use crate::hello::{Class, Hello, Refusal};
+use crate::leases::InheritedLease;
 use crate::majority::{self, Majority};
 use crate::peers::{Command, ConnId, DialId, Goodbye, Peers, PeersConfig, PeersEvent, Route, Target};
 use crate::reach::{Reach, ReachEvent, ReachMessage};
+use crate::work::Rivals;
 
 mod detectors;
 mod ejecting;
@@ -65,6 +67,8 @@ pub struct Control {
     gate: Gate,
     crash_loop: CrashLoop,
     rivals: Rivals,
+    /// `None`: the driver runs no work in other processes, and publishes no lease.
+    inherited_lease: Option<InheritedLease>,
     /// The reasons that the driver has found.
     reported: Reasons,
     eligibility: Eligibility,
@@ -137,6 +141,7 @@ impl Control {
             gate: Gate::default(),
             crash_loop: CrashLoop::default(),
             rivals: Rivals::default(),
+            inherited_lease: None,
             reported: Reasons::default(),
             eligibility: Eligibility::new(),
             announced: Some(Announcement::first()),
@@ -297,7 +302,7 @@ impl Control {
             self.next_unused_check,
             self.reach.poll_timeout(),
             self.ejection.poll_timeout(),
-            self.rivals.poll_timeout(),
+            self.rivals.until(),
             self.majority_due,
         ];
         timeouts.into_iter().flatten().min()

@@ -10,13 +10,11 @@ pub(crate) use self::probation::next_probation;
 use self::reasons::Effect;
 pub use self::reasons::Reason;
 pub(crate) use self::reasons::{Diagnosis, Reasons, Wording};
-pub(crate) use self::rivals::Rivals;
 
 pub(crate) mod crash_loop;
 mod gate;
 mod probation;
 mod reasons;
-mod rivals;
 
 /// What this node may do.
 #[derive(Debug)]
@@ -79,7 +77,7 @@ impl Eligibility {
 
     /// Why the node is not ready. Of several reasons, this is the one that causes the others.
     pub fn reason(&self) -> Option<Reason> {
-        self.reasons.iter().find(|reason| reason.effect() != Effect::DelaysWork)
+        self.reasons.iter().next()
     }
 
     pub(crate) fn phase(&self) -> Phase {
@@ -93,10 +91,6 @@ impl Eligibility {
 
     pub(crate) fn may_renew_lease(&self) -> bool {
         !self.has(Effect::RevokesLease)
-    }
-
-    pub(crate) fn delays_work(&self) -> bool {
-        self.has(Effect::DelaysWork)
     }
 }
 
@@ -128,13 +122,6 @@ mod tests {
         assert!(eligibility.stops_tasks());
         eligibility.handle_tasks_ended();
         assert!(!eligibility.stops_tasks());
-    }
-
-    #[test]
-    fn a_node_whose_work_waits_for_a_rival_is_ready() {
-        let eligibility = after(&[&[Reason::Contested]]);
-        assert!(eligibility.delays_work() && eligibility.may_renew_lease());
-        assert_eq!(eligibility.reason(), None);
     }
 
     #[test]

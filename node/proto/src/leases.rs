@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use swimring_membership::{BaseLease, Instant};
+
 /// How long a node may serve after a poll that a majority has answered.
 pub const MAJORITY: Duration = Duration::from_secs(4);
 /// How long work waits for a member that may have a lease which this node does not know of.
@@ -20,6 +22,24 @@ pub fn read(round_trip: Duration) -> Duration {
 /// For how long a holder stays bound to an owner after such an answer. The speeds of clocks may differ by a tenth.
 pub fn bond(read: Duration) -> Duration {
     read * 11 / 10
+}
+
+/// The liveness lease of a node's last process, which may have had a slower preset. Its external work may still run under it.
+#[derive(Copy, Clone, Debug)]
+pub(crate) struct InheritedLease {
+    base: BaseLease,
+    ends: Instant,
+}
+
+impl InheritedLease {
+    pub(crate) fn new(now: Instant, base: BaseLease) -> Self {
+        // The size of that process's cluster is unknown.
+        Self { base, ends: now + base.among(u16::MAX.into()) }
+    }
+
+    pub(crate) fn at(self, now: Instant) -> BaseLease {
+        if now < self.ends { self.base } else { BaseLease::default() }
+    }
 }
 
 const _: () = {

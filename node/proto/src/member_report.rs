@@ -190,6 +190,8 @@ pub struct LiveReport {
     pub waiting: usize,
     pub waits_for: Vec<String>,
     pub waited_s: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub takeover: Option<TakeoverReport>,
     pub loading: usize,
     /// For how long the oldest of these has loaded.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -201,6 +203,16 @@ pub struct LiveReport {
     /// The tasks that have failed since the last minute without a failure, and why the last one did.
     pub failed: u64,
     pub last_failure: Option<String>,
+}
+
+/// Why a member starts no tasks of one name yet, whatever its peers answer.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct TakeoverReport {
+    /// One of the codes in `TAKEOVER.md`.
+    pub reason: String,
+    /// The least time that the wait still takes.
+    pub left_ms: u64,
 }
 
 /// What has gone wrong with the actors of one name, since the last minute without that.
@@ -259,6 +271,8 @@ pub struct WorkReport {
     /// The members that have not yet agreed to that, and for how long the oldest of these shards has waited.
     pub waits_for: Vec<String>,
     pub waited_s: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub takeover: Option<TakeoverReport>,
     /// Shards whose tasks were asked to stop, and have not ended.
     pub stopping: Vec<u32>,
     /// Those of `stopping` that are past their time limit: their tasks block their threads.

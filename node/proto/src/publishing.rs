@@ -28,7 +28,7 @@ struct Published {
     roster_version: u64,
     is_confirmed: bool,
     is_ejected: bool,
-    delays_work: bool,
+    rivals_until: Option<Instant>,
     fence: u64,
 }
 
@@ -86,7 +86,7 @@ impl Publishing {
             roster_version: membership.roster().version(),
             is_confirmed: membership.is_confirmed(),
             is_ejected: membership.record().is_ejected(),
-            delays_work: control.eligibility().delays_work(),
+            rivals_until: control.rivals_until(),
             fence: membership.fence(),
         };
         let mut retaken = std::mem::take(&mut self.retaken);
@@ -109,7 +109,7 @@ impl Publishing {
         let fence = control.command(now, |membership| membership.hold(takes_new_fence));
         self.published = Some(Published { fence, ..state });
         Some(Edition {
-            view: view.with_fence(fence).with_agreement(self.agreement.clone()).delaying_work(state.delays_work),
+            view: view.with_fence(fence).with_agreement(self.agreement.clone()).with_rivals_until(state.rivals_until),
             retaken,
             passing: transient.owners,
         })

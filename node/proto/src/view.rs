@@ -6,7 +6,9 @@ use std::time::Duration;
 use swimring_forwarder::wire::Scope;
 use swimring_forwarder::{Ownership, Resolution};
 use swimring_membership::ordered::OrderedMap;
-use swimring_membership::{Founding, Instance, Member, Members, Membership, NodeId, OfferId, Peer, Phase, State};
+use swimring_membership::{
+    BaseLease, Founding, Instance, Instant, Member, Members, Membership, NodeId, OfferId, Peer, Phase, State,
+};
 use swimring_ring::{KeyHash, Placement, Ring, RingMember};
 
 pub use self::rings::{Owners, Rings, ring_member};
@@ -29,7 +31,8 @@ pub struct View {
     me: Instance,
     confirmed: bool,
     stall_limit: Duration,
-    delays_work: bool,
+    base_lease: BaseLease,
+    rivals_until: Option<Instant>,
     /// Such a process knows only the members that it happened to meet, and sends them no calls.
     has_given_up_joining: bool,
     founding: Founding,
@@ -72,7 +75,8 @@ impl View {
             me: membership.record().instance(),
             confirmed: membership.is_confirmed(),
             stall_limit: membership.stall_limit(),
-            delays_work: false,
+            base_lease: membership.base_lease(),
+            rivals_until: None,
             has_given_up_joining: membership.has_given_up_joining(),
             founding: membership.founding(),
             fence: membership.fence(),
@@ -98,9 +102,11 @@ impl View {
         self.digest
     }
 
-    /// The longest liveness lease of a member that has peers.
-    pub(crate) fn stall_limit(&self) -> Duration {
-        self.stall_limit
+    /// The longest liveness lease of a member that has peers, by this node's preset or by a slower one.
+    pub(crate) fn longest_liveness_lease(&self) -> Duration {
+        let published = self.members().map(|member| member.record.commitments().base_lease);
+        let slowest = published.max().filter(|slowest| *slowest > self.base_lease);
+        slowest.map_or(self.stall_limit, |slowest| slowest.among(self.members().count()))
     }
 
     /// This process.
@@ -164,14 +170,13 @@ impl View {
         Self { agreement, ..self }
     }
 
-    pub(crate) fn delaying_work(self, delays_work: bool) -> Self {
-        Self { delays_work, ..self }
+    pub(crate) fn with_rivals_until(self, rivals_until: Option<Instant>) -> Self {
+        Self { rivals_until, ..self }
     }
 
-    /// Whether shards and tasks for keys may run by this view, as long as the node has its liveness lease.
-    #[doc(hidden)]
-    pub fn allows_work(&self) -> bool {
-        self.confirmed && !self.delays_work
+    /// Until when an absent voter may have a lease from an earlier majority.
+    pub(crate) fn rivals_until(&self) -> Option<Instant> {
+        self.rivals_until
     }
 
     /// `None` without the majority rule.

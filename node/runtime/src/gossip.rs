@@ -313,6 +313,7 @@ impl Driver {
             };
             self.settle();
             self.state.store_crashes(self.control.crashes_with_this_one());
+            self.state.store_lease(self.control.membership().record().commitments().base_lease);
             if self.state.has_members() != (self.control.membership().roster().present_count() > 1) {
                 // At once, because the next process of this node looks for its cluster if it had one.
                 self.store_contacts();

@@ -10,7 +10,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use swimring_membership::{Instant, NodeId, Peer};
+use swimring_membership::{BaseLease, Instant, NodeId, Peer};
 use swimring_proto::control::Control;
 use swimring_proto::jobs;
 use swimring_proto::majority::Remembered;
@@ -60,6 +60,9 @@ struct Stored {
     /// How many processes have crashed in quick succession. A running process counts itself in advance.
     #[serde(default)]
     crashes: u32,
+    /// What the record of the last process said.
+    #[serde(default)]
+    base_lease: BaseLease,
     /// The records of the cluster's jobs.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     jobs: Vec<jobs::Record>,
@@ -177,12 +180,19 @@ impl State {
     /// Tells the control plane what the last process knew.
     pub(crate) fn remind(&self, now: Instant, control: &mut Control) {
         control.remember_crashes(self.stored.crashes);
+        control.remember_lease(now, self.stored.base_lease);
         control.command(now, |membership| {
             membership.remember_contacts(self.contacts());
             membership.remember_fence(self.fence());
         });
         if let Some(votes) = self.stored.votes.clone() {
             control.command_majority(now, |majority| majority.remember(now, votes));
+        }
+    }
+
+    pub(crate) fn store_lease(&mut self, base: BaseLease) {
+        if std::mem::replace(&mut self.stored.base_lease, base) != base {
+            self.submit(true);
         }
     }
 

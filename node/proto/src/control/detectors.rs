@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use swimring_membership::{Commitments, Fault, Founding, Impairment, Incarnation, Instant, Phase};
+use swimring_membership::{BaseLease, Commitments, Fault, Founding, Impairment, Incarnation, Instant, Phase};
 
 use super::Control;
 use crate::eligibility::crash_loop::{CrashLoop, Situation};
 use crate::eligibility::{Eligibility, Reason};
+use crate::leases::InheritedLease;
 
 /// The part of this node's record that follows from its eligibility.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
@@ -51,7 +52,6 @@ impl Control {
             Reason::CrashLoop => self.crash_loop.withholds_keys(),
             Reason::Preparing => self.is_preparing(is_reported),
             Reason::Unconfirmed => is_reported || !self.membership.is_confirmed() || !self.ejection.may_serve(),
-            Reason::Contested => self.rivals.exist(),
         }
     }
 
@@ -86,6 +86,9 @@ impl Control {
         commitments.stops_tasks = self.eligibility.stops_tasks();
         // A new member says so when it takes keys, which saves a record.
         commitments.follows_epochs = self.majority.follows_epochs() && !self.majority.is_newcomer();
+        if let Some(inherited) = self.inherited_lease {
+            commitments.base_lease = self.membership.base_lease().max(inherited.at(now));
+        }
         self.announce(now, Announcement { phase, impairment: self.ejection.impairment(), commitments })
     }
 
@@ -107,6 +110,16 @@ impl Control {
     #[doc(hidden)]
     pub fn remember_crashes(&mut self, crashes: u32) {
         self.crash_loop = CrashLoop::after(crashes);
+    }
+
+    /// Takes the base lease that the last process has published. This one publishes its own from now on.
+    #[doc(hidden)]
+    pub fn remember_lease(&mut self, now: Instant, base: BaseLease) {
+        self.inherited_lease = Some(InheritedLease::new(now, base));
+    }
+
+    pub(crate) fn rivals_until(&self) -> Option<Instant> {
+        self.rivals.until()
     }
 
     /// How many processes of this node will have crashed in quick succession, if this one crashes now.

@@ -11,8 +11,6 @@ pub(super) enum Effect {
     WithholdsKeys,
     /// It runs no calls of other nodes, and drops its tasks.
     RevokesLease,
-    /// It is ready, but starts no shards and no tasks for keys.
-    DelaysWork,
 }
 
 /// How `swimring status` reports a member with a reason.
@@ -279,13 +277,6 @@ reasons! {
         effect: Effect::RevokesLease,
         forwards_calls: true,
         text: "this node does not take keys yet",
-        diagnosis: Diagnosis::Elsewhere,
-    }
-    Contested {
-        code: "contested",
-        effect: Effect::DelaysWork,
-        forwards_calls: true,
-        text: "a member that is cut off may still run this node's work",
         diagnosis: Diagnosis::Elsewhere,
     }
 }

@@ -18,11 +18,9 @@ pub use self::claim::{Answer, Question};
 use self::plan::Plan;
 use self::table::{Stage, Table};
 pub use self::turns::Ended;
-use super::confirmation::Confirmation;
 use super::fences::Fences;
 use super::mailbox::{ActorId, Mailbox, Next, Overload, Posted};
-use super::tenure::{Interruption, Liveness, Tenure};
-use super::worker::LISTED_FOR;
+use super::takeover::{Interruption, Liveness, Takeover};
 use crate::member_report::LiveReport;
 use crate::view::View;
 
@@ -121,12 +119,11 @@ pub struct KeyTasks<L> {
     service: OfferId,
     limits: TaskLimits,
     view: Arc<View>,
+    /// What the driver has passed with `view`.
+    liveness: Liveness,
     plan: Plan,
-    tenure: Tenure,
     claim: Claim,
-    confirmation: Confirmation,
-    /// The first node of a plan neither starts tasks nor answers until then, so that nodes which begin together hear of each other.
-    quiet_until: Option<Instant>,
+    takeover: Takeover,
     is_withdrawn: bool,
     table: Table<L>,
     /// The slots of the tasks whose keys belong to other members.
@@ -144,11 +141,10 @@ impl<L: Posted> KeyTasks<L> {
             service,
             limits,
             view,
+            liveness: Liveness::default(),
             plan: Plan::default(),
-            tenure: Tenure::default(),
             claim: Claim::default(),
-            confirmation: Confirmation::default(),
-            quiet_until: None,
+            takeover: Takeover::default(),
             is_withdrawn: false,
             table: Table::new(),
             moved: OrderedSet::new(),
@@ -160,20 +156,16 @@ impl<L: Posted> KeyTasks<L> {
 
     /// Follows the node's view, and returns whether anything has changed. `liveness` has to be read before the view.
     pub fn follow(&mut self, now: Instant, view: &Arc<View>, liveness: Liveness) -> bool {
-        if Arc::ptr_eq(view, &self.view) && liveness == self.tenure.liveness {
+        if Arc::ptr_eq(view, &self.view) && liveness == self.liveness {
             return false;
         }
         self.view = Arc::clone(view);
+        self.liveness = liveness;
         let earlier = std::mem::replace(&mut self.plan, Plan::of(view, self.service));
-        let has_offered = self.plan.lists_me && !earlier.lists_me;
-        if has_offered && self.plan.peers.is_empty() {
-            self.quiet_until = Some(now + LISTED_FOR);
+        if self.plan.lists_me && !earlier.lists_me {
+            self.takeover.note_offer(now, view, self.plan.witnesses());
         }
-        if has_offered && (self.plan.peers.is_empty() || self.plan.has_joiner) {
-            self.confirmation.note_offer(now, view);
-        }
-        self.confirmation.follow_peers(now, view, &earlier.peers, &self.plan.peers);
-        let interruption = self.tenure.follow(now, liveness, self.plan.has_more_peers_than(&earlier));
+        let interruption = self.takeover.follow(now, view, &self.plan.peers, liveness);
         if self.plan.digest != earlier.digest || self.plan.peers != earlier.peers || interruption.is_some() {
             self.review_all(now, interruption);
         }
@@ -182,8 +174,8 @@ impl<L: Posted> KeyTasks<L> {
 
     /// Notes when a node under the majority rule last reached a majority. Returns whether it should renew its lease now.
     pub fn follow_majority(&mut self, now: Instant, majority_at: Instant) -> bool {
-        self.confirmation.follow_majority(now, &self.view, majority_at);
-        self.confirmation.is_due(now) && self.plan.lists_me
+        self.takeover.note_majority(majority_at);
+        self.takeover.awaits_majority(now) && self.plan.lists_me
     }
 
     /// Whether another member would take the keys of this one.
@@ -208,7 +200,7 @@ impl<L: Posted> KeyTasks<L> {
     }
 
     fn may_run(&self, key: &TaskKey) -> bool {
-        let may_run_any = self.plan.lists_me && self.tenure.liveness.term.is_some() && !self.is_withdrawn;
+        let may_run_any = self.plan.lists_me && self.takeover.term().is_some() && !self.is_withdrawn;
         may_run_any && self.view.routes_by_id(Some(self.service)).owner(key.hash) == Some(self.view.me().node)
     }
 
@@ -319,7 +311,7 @@ impl<L: Posted> KeyTasks<L> {
     /// Answers a member that wants to start tasks. `None`: not yet.
     pub fn handle_question(&mut self, question: &Question) -> Option<Answer> {
         // With equal plans, two winners that have not heard of each other cannot both get this member's consent.
-        if question.plan != self.plan.digest || self.quiet_until.is_some() {
+        if question.plan != self.plan.digest || !self.takeover.may_answer() {
             return None;
         }
         let mut runs = Vec::new();
@@ -371,6 +363,7 @@ impl<L: Posted> KeyTasks<L> {
             loading_s: self.table.first(Stage::Loading).map(|(since, _)| now.since(since).as_secs()),
             stopping: count(Stage::Closing) + count(Stage::Saving),
             overdue: if longest(Stage::Aborted) >= OVERDUE_AFTER { count(Stage::Aborted) } else { 0 },
+            takeover: self.takeover.report(now),
             tasks_max: self.limits.tasks,
             ..LiveReport::default()
         }

@@ -56,10 +56,6 @@ impl Plan {
             peers: listings.iter().map(|listing| listing.id).filter(|id| *id != me).collect(),
         })
     }
-
-    pub(super) fn has_more_peers_than(&self, other: &Self) -> bool {
-        self.peers.iter().any(|peer| other.peers.binary_search(peer).is_err())
-    }
 }
 
 fn count_shards(listings: &[Listing]) -> u32 {

@@ -7,23 +7,14 @@ use swimring_membership::ordered::{OrderedMap, OrderedSet};
 use swimring_membership::{Instant, NodeId, OfferId, Phase, WorkOffer};
 
 use super::claim::Claim;
-use super::confirmation::Confirmation;
 use super::fences::Fences;
 use super::message::{Answer, Question};
-use super::orphans::Orphans;
 use super::plan::Plan;
 use super::standing_back::StandingBack;
+use super::takeover::{Interruption, Liveness, Start, Takeover, Witnesses};
 use super::task::{Progress, State, Task};
-use super::tenure::{Interruption, Liveness, Tenure};
 use crate::member_report::WorkReport;
 use crate::view::View;
-
-/// How long a node lists the work before it takes shards. Meanwhile, nodes that begin at the same time hear of each other.
-pub(super) const LISTED_FOR: Duration = Duration::from_secs(2);
-/// Under the majority rule, the node must have reached a majority at least this long after it listed the work. A lease outlasts
-/// `LISTED_FOR`, so a node that has just been cut off would otherwise take shards without anyone knowing of its offer.
-pub(super) const SPREADS_WITHIN: Duration = Duration::from_millis(300);
-pub(super) const MAJORITY_CHECK_EVERY: Duration = Duration::from_millis(100);
 
 /// What the driver has to do.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -44,10 +35,8 @@ pub enum Command {
 enum Stage {
     /// The node has not been ready yet. Others would wait for its answers, although they may not be able to reach it.
     Unlisted,
-    Listed {
-        since: Instant,
-        until: Instant,
-    },
+    /// It takes no shards until it could start them, so their old owners continue meanwhile.
+    Listed,
     Taking,
     /// All its tasks kept failing, perhaps because of its machine.
     StandingBack {
@@ -68,12 +57,7 @@ pub struct Worker {
     plan: Plan,
     /// The version of the view that the plan was last compared with.
     view_version: Option<u64>,
-    tenure: Tenure,
-    /// When the node last reached a majority. `None` without the rule.
-    majority_at: Option<Instant>,
-    confirmation: Confirmation,
-    /// `None` if the tasks end with their node.
-    orphans: Option<Orphans>,
+    takeover: Takeover,
     fences: Fences,
     /// The highest fence under earlier plans. Under one plan, members ask for different shards, so their fences need no order.
     fence_of_earlier_plans: u64,
@@ -99,10 +83,7 @@ impl Worker {
             stage: Stage::Unlisted,
             plan: Plan::default(),
             view_version: None,
-            tenure: Tenure::default(),
-            majority_at: None,
-            confirmation: Confirmation::default(),
-            orphans: None,
+            takeover: Takeover::default(),
             fence_of_earlier_plans: 0,
             fences: Fences::default(),
             tasks: OrderedMap::new(),
@@ -117,7 +98,7 @@ impl Worker {
 
     /// The work runs in other processes, which may outlive their node.
     pub fn expect_orphans(&mut self) {
-        self.orphans = Some(Orphans::default());
+        self.takeover.expect_orphans();
     }
 
     /// What the node's record has to say about this work.
@@ -140,7 +121,7 @@ impl Worker {
 
     /// Notes when a node under the majority rule last reached a majority.
     pub fn note_majority(&mut self, at: Instant) {
-        self.majority_at = Some(at);
+        self.takeover.note_majority(at);
     }
 
     /// Follows the node's view, and carries out what is due. Call it before every other input. `liveness` has to be read before
@@ -148,26 +129,19 @@ impl Worker {
     pub fn follow(&mut self, now: Instant, time_of_day: Duration, view: &View, liveness: Liveness) {
         self.advance_stage(now, view);
         self.fences.follow(view, time_of_day);
-        let earlier_plan = self.follow_plan(view);
-        if let Some(earlier) = &earlier_plan {
-            self.confirmation.follow_peers(now, view, &earlier.peers, &self.plan.peers);
+        let has_new_plan = self.follow_plan(view);
+        let interruption = self.takeover.follow(now, view, &self.plan.peers, liveness);
+        if self.stage == Stage::Listed && self.takeover.start() == Start::Now {
+            self.stage = Stage::Taking;
         }
-        if let Some(orphans) = &mut self.orphans {
-            orphans.follow(now, view, &self.plan.peers);
-        }
-        if let Some(majority_at) = self.majority_at {
-            self.confirmation.follow_majority(now, view, majority_at);
-        }
-        let meets_more = earlier_plan.as_ref().is_some_and(|earlier| self.plan.has_more_peers_than(earlier));
-        let interruption = self.tenure.follow(now, liveness, meets_more);
         match interruption {
             Some(Interruption::Abort) => self.abort_all(),
             Some(Interruption::Stop) if self.plan.shards != 1 => self.stop_where(now, |_, _| true),
             Some(Interruption::Stop) => self.begin_audit(now),
-            None if earlier_plan.is_some() && self.audit.is_some() => self.begin_audit(now),
+            None if has_new_plan && self.audit.is_some() => self.begin_audit(now),
             None => {}
         }
-        if earlier_plan.is_some() || interruption.is_some() {
+        if has_new_plan || interruption.is_some() {
             self.stop_unwanted(now);
             self.claim_anew(now);
         }
@@ -176,7 +150,7 @@ impl Worker {
 
     /// Whether shards would start sooner if the node renewed its majority lease now.
     pub fn awaits_majority(&self, now: Instant) -> bool {
-        self.claim.is_some() && self.confirmation.is_due(now)
+        self.claim.is_some() && self.takeover.awaits_majority(now)
     }
 
     /// A member that was cut off has declared all others dead, even if it ran nothing. One that has run the singleton knows a higher fence.
@@ -200,45 +174,37 @@ impl Worker {
         self.audit.take_if(|audit| audit.holdouts().next().is_none());
     }
 
-    /// Takes the plan of the view. Returns the earlier one if they differ.
-    fn follow_plan(&mut self, view: &View) -> Option<Plan> {
+    /// Takes the plan of the view, and returns whether it is a new one.
+    fn follow_plan(&mut self, view: &View) -> bool {
         if self.view_version.replace(view.version()) == Some(view.version()) {
-            return None;
+            return false;
         }
-        let plan = self.plan.next(view, self.work)?;
+        let Some(plan) = self.plan.next(view, self.work) else { return false };
         self.fence_of_earlier_plans = self.fences.highest;
         self.standing_back.follow(&plan);
-        Some(std::mem::replace(&mut self.plan, plan))
+        self.plan = plan;
+        true
     }
 
     fn advance_stage(&mut self, now: Instant, view: &View) {
         let is_ready = || view.member(view.me().node).is_some_and(|own| own.record.phase() == Phase::Ready);
         match self.stage {
             Stage::Unlisted if is_ready() => {
-                self.stage = Stage::Listed { since: now, until: now + self.listed_for(view) }
+                self.stage = Stage::Listed;
+                // Its peers may be just as new, and no caller pays for the wait.
+                self.takeover.note_offer(now, view, Witnesses::None);
             }
             Stage::StandingBack { .. } if self.stage_ends_at().is_some_and(|at| at <= now) => {
                 self.standing_back.end(now, &self.plan);
                 self.stage = Stage::Taking;
                 self.claim_anew(now);
             }
-            Stage::Listed { since, until } if now >= until => {
-                let is_known = self.majority_at.is_none_or(|at| at >= since + SPREADS_WITHIN);
-                self.stage =
-                    if is_known { Stage::Taking } else { Stage::Listed { since, until: now + MAJORITY_CHECK_EVERY } };
-            }
             _ => {}
         }
     }
 
-    /// A new worker has not seen the crashes before it, so external work waits as if one had just happened.
-    fn listed_for(&self, view: &View) -> Duration {
-        if self.orphans.is_some() { LISTED_FOR.max(Orphans::lifetime(view)) } else { LISTED_FOR }
-    }
-
     fn stage_ends_at(&self) -> Option<Instant> {
         match self.stage {
-            Stage::Listed { until, .. } => Some(until),
             Stage::StandingBack { since } => self.standing_back.period(&self.plan).map(|period| since + period),
             _ => None,
         }
@@ -246,7 +212,7 @@ impl Worker {
 
     /// The shards that this node should run.
     fn wanted(&self) -> OrderedSet<u32> {
-        let may_run = self.stage == Stage::Taking && self.tenure.liveness.term.is_some();
+        let may_run = self.stage == Stage::Taking && self.takeover.term().is_some();
         if may_run { self.plan.own.clone() } else { OrderedSet::new() }
     }
 
@@ -326,8 +292,7 @@ impl Worker {
     }
 
     fn start_free_shards(&mut self) {
-        let awaits_orphans = self.orphans.as_ref().is_some_and(Orphans::may_run);
-        if self.runs_another_count() || self.confirmation.is_awaited() || awaits_orphans {
+        if self.runs_another_count() || self.takeover.start() != Start::Now {
             return;
         }
         let Some(claim) = &mut self.claim else { return };
@@ -411,10 +376,8 @@ impl Worker {
     pub fn poll_timeout(&self) -> Option<Instant> {
         let of_stage = self.stage_ends_at();
         let of_claim = self.claim.iter().chain(&self.audit).filter_map(Claim::poll_timeout);
-        let of_confirmation = self.confirmation.poll_timeout();
-        let of_orphans = self.orphans.as_ref().and_then(Orphans::poll_timeout);
         let of_tasks = self.tasks.values().filter_map(Task::poll_timeout);
-        of_tasks.chain(of_stage).chain(of_claim).chain(of_confirmation).chain(of_orphans).min()
+        of_tasks.chain(of_stage).chain(of_claim).chain(self.takeover.poll_timeout()).min()
     }
 
     /// What operators see of this work at this node.
@@ -434,6 +397,7 @@ impl Worker {
             overdue: shards_where(&|task| task.state == State::Aborted),
             failing: shards_where(&|task| task.is_active() && task.is_failing(now)),
             stands_back: matches!(self.stage, Stage::StandingBack { .. }),
+            takeover: self.takeover.report(now),
             terms: None,
         }
     }

@@ -49,7 +49,7 @@ impl Host {
     pub(crate) fn liveness(&self, now: Instant) -> Liveness {
         let calls = self.calls();
         let term = calls.lease_term_at(now);
-        Liveness { term: term.filter(|_| calls.peek_view().allows_work()), removals: self.removals() }
+        Liveness { term: term.filter(|_| calls.peek_view().is_confirmed()), removals: self.removals() }
     }
 
     /// How often this node has learnt that other members had removed it.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use swimring_membership::ordered::sort_by_key;
 use swimring_proto::diagnosis::shard_ranges;
-use swimring_proto::member_report::{MemberReport, WorkReport};
+use swimring_proto::member_report::{MemberReport, TakeoverReport, WorkReport};
 
 use super::MEMBERS_MAX;
 use super::table::Column::{self, Left, Right};
@@ -46,7 +46,7 @@ pub(super) fn table<'a>(reports: impl IntoIterator<Item = (&'a String, &'a Membe
 }
 
 fn is_unsettled(work: &WorkReport) -> bool {
-    !(work.waiting.is_empty() && work.stopping.is_empty() && work.failing.is_empty())
+    !(work.waiting.is_empty() && work.stopping.is_empty() && work.failing.is_empty() && work.takeover.is_none())
 }
 
 fn row(&Part { member, work }: &Part<'_>) -> [String; 4] {
@@ -59,7 +59,10 @@ fn row(&Part { member, work }: &Part<'_>) -> [String; 4] {
         ("failing: ", &work.failing),
     ];
     let lists = lists.into_iter().filter(|(_, shards)| !shards.is_empty());
-    let shards: Vec<String> = lists.map(|(state, shards)| format!("{state}{}", shard_ranges(shards))).collect();
+    let mut shards: Vec<String> = lists.map(|(state, shards)| format!("{state}{}", shard_ranges(shards))).collect();
+    if let Some(TakeoverReport { reason, left_ms }) = &work.takeover {
+        shards.push(format!("may take over in {} s ({reason})", left_ms.div_ceil(1_000)));
+    }
     [work.name.clone(), member.into(), format!("{} of {}", work.running.len(), work.shards), shards.join("; ")]
 }
 
@@ -101,6 +104,13 @@ mod tests {
             "unowned  -        0 of 2",
         ];
         assert_eq!(lines, expected);
+    }
+
+    #[test]
+    fn a_member_that_may_not_take_over_yet_says_when_and_why() {
+        let takeover = Some(TakeoverReport { reason: "orphans".into(), left_ms: 17_200 });
+        let lines = table_of([("a", vec![WorkReport { takeover, ..work("orders", 8, &[]) }])]);
+        assert_eq!(lines[2], "orders  a        0 of 8  may take over in 18 s (orphans)");
     }
 
     #[test]

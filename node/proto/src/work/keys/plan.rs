@@ -5,6 +5,7 @@ use swimring_membership::{Member, NodeId, OfferId, Phase};
 
 use crate::view::View;
 use crate::work::plan::digest;
+use crate::work::takeover::Witnesses;
 
 /// Members with equal digests agree on the owner of each key.
 #[derive(Debug, Default)]
@@ -15,7 +16,7 @@ pub(super) struct Plan {
     pub(super) lists_me: bool,
     pub(super) has_other_owner: bool,
     /// Whether a member that is not asked may be about to run tasks.
-    pub(super) has_joiner: bool,
+    has_joiner: bool,
 }
 
 #[derive(Serialize)]
@@ -66,8 +67,14 @@ impl Plan {
         }
     }
 
-    pub(super) fn has_more_peers_than(&self, other: &Self) -> bool {
-        self.peers.iter().any(|peer| other.peers.binary_search(peer).is_err())
+    pub(super) fn witnesses(&self) -> Witnesses {
+        if self.peers.is_empty() {
+            Witnesses::None
+        } else if self.has_joiner {
+            Witnesses::Some
+        } else {
+            Witnesses::All
+        }
     }
 }
 

@@ -8,6 +8,7 @@ use super::table::Stage;
 use super::{Abort, Action, KeyTasks, TaskId};
 use crate::work::fences::TICK;
 use crate::work::mailbox::Posted;
+use crate::work::takeover::Start;
 
 /// No caller waits longer for a command. A task counts as idle from then on.
 const COMMAND_MAX: Duration = Duration::from_secs(300);
@@ -41,12 +42,12 @@ impl<L: Posted> KeyTasks<L> {
     /// When [`advance`](Self::advance) has to be called, even if nothing changes.
     pub fn poll_timeout(&self) -> Option<Instant> {
         let ends = self.time_limits().into_iter().filter_map(|(stage, limit)| Some(self.table.first(stage)?.0 + limit));
-        ends.chain(self.quiet_until).chain(self.claim.poll_timeout()).chain(self.confirmation.poll_timeout()).min()
+        ends.chain(self.claim.poll_timeout()).chain(self.takeover.poll_timeout()).min()
     }
 
     /// Carries out what is due, and gives out the free turns.
     pub fn advance(&mut self, now: Instant, time_of_day: Duration) {
-        self.quiet_until.take_if(|until| *until <= now);
+        self.takeover.advance(now);
         self.fences.follow(&self.view, time_of_day);
         for (stage, limit) in self.time_limits() {
             while let Some((_, slot)) = self.table.first(stage).filter(|(since, _)| *since + limit <= now) {
@@ -64,7 +65,7 @@ impl<L: Posted> KeyTasks<L> {
                 waker.wake();
             }
         }
-        let may_start = self.quiet_until.is_none() && !self.confirmation.is_awaited();
+        let may_start = self.takeover.start() == Start::Now;
         while let Some(slot) = self.next_to_load().filter(|_| may_start) {
             self.start(now, slot);
         }
@@ -104,7 +105,7 @@ impl<L: Posted> KeyTasks<L> {
 
     fn start(&mut self, now: Instant, slot: usize) {
         debug_assert!(self.may_run(&self.table.entries[slot].key) && self.claim.is_free(&self.table.entries[slot].key));
-        let term = self.tenure.liveness.term.expect("no key waits without a lease");
+        let term = self.takeover.term().expect("no key waits without a lease");
         let fence = self.fence_for_start(now);
         self.table.set_stage(slot, Stage::Loading, now);
         let entry = &mut self.table.entries[slot];

@@ -20,7 +20,7 @@ pub struct Liveness {
 
 /// What has to happen to all tasks.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
-pub(super) enum Interruption {
+pub(in crate::work) enum Interruption {
     /// Other members may start them at any moment.
     Abort,
     /// Other members may have run them under higher fences.

@@ -18,37 +18,26 @@ pub(super) struct Orphans {
     peers: OrderedMap<Instance, Option<Instant>>,
     /// Their lifetime in the last view. It shrinks with the cluster.
     lifetime: Duration,
-    may_run_until: Option<Instant>,
 }
 
 impl Orphans {
     /// How long processes can outlive their node.
     pub(super) fn lifetime(view: &View) -> Duration {
-        view.stall_limit() + KILLED_WITHIN
+        view.longest_liveness_lease() + KILLED_WITHIN
     }
 
-    /// `peers`: the other members that list the work in this view.
-    pub(super) fn follow(&mut self, now: Instant, view: &View, peers: &[NodeId]) {
+    /// `peers`: the other members that list the work in this view. If some have crashed since the last one, returns when
+    /// their processes have been killed.
+    pub(super) fn follow(&mut self, now: Instant, view: &View, peers: &[NodeId]) -> Option<Instant> {
         let mut former = std::mem::take(&mut self.peers);
         for member in peers.iter().filter_map(|peer| view.member(*peer)) {
             let process = member.record.instance();
             let suspected_at = former.remove(&process).flatten().unwrap_or(now);
             self.peers.insert(process, (member.state != State::Alive).then_some(suspected_at));
         }
-        for (_, suspected_at) in former.into_iter().filter(|(process, _)| has_crashed(view, *process)) {
-            let end = suspected_at.unwrap_or(now) + self.lifetime;
-            self.may_run_until = self.may_run_until.max(Some(end));
-        }
-        self.lifetime = Self::lifetime(view);
-        self.may_run_until.take_if(|until| *until <= now);
-    }
-
-    pub(super) fn poll_timeout(&self) -> Option<Instant> {
-        self.may_run_until
-    }
-
-    pub(super) fn may_run(&self) -> bool {
-        self.may_run_until.is_some()
+        let lifetime = std::mem::replace(&mut self.lifetime, Self::lifetime(view));
+        let crashed = former.into_iter().filter(|(process, _)| has_crashed(view, *process));
+        crashed.map(|(_, suspected_at)| suspected_at.unwrap_or(now) + lifetime).max()
     }
 }
 

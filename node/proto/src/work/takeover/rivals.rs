@@ -32,11 +32,8 @@ impl Rivals {
         self.nodes.retain(|rival| now < self.until && state_of(rival) != Some(State::Alive));
     }
 
-    pub(crate) fn exist(&self) -> bool {
-        !self.nodes.is_empty()
-    }
-
-    pub(crate) fn poll_timeout(&self) -> Option<Instant> {
-        self.exist().then_some(self.until)
+    /// When their leases have ended. `None` if there is no rival.
+    pub(crate) fn until(&self) -> Option<Instant> {
+        (!self.nodes.is_empty()).then_some(self.until)
     }
 }
