@@ -18,6 +18,26 @@ pub struct Commitments {
     #[serde(skip)]
     #[doc(hidden)]
     pub base_lease: BaseLease,
+    /// How far its graceful shutdown is.
+    #[serde(skip)]
+    #[doc(hidden)]
+    pub stop_stage: StopStage,
+}
+
+/// How far a member's graceful shutdown is. It only advances.
+#[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
+#[doc(hidden)]
+#[non_exhaustive]
+pub enum StopStage {
+    /// It has not been told to stop, or runs 0.1.5 or earlier.
+    #[default]
+    Stays,
+    /// It finishes the requests of its clients.
+    ServesClients,
+    /// Its shards, jobs, effects and actors finish and save.
+    EndsTasks,
+    /// It needs nothing of other members any more.
+    Finished,
 }
 
 /// A bound for a member's [liveness lease](crate::Membership::stall_limit) that does not change with the cluster.

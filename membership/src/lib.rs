@@ -54,7 +54,7 @@ mod token_bucket;
 pub mod wire;
 
 pub use backoff::Backoff;
-pub use commitments::{BaseLease, Commitments};
+pub use commitments::{BaseLease, Commitments, StopStage};
 pub use config::{Config, InvalidConfig, Preset, Settings};
 pub use event::{Event, Stats};
 pub use formats::Formats;

@@ -25,7 +25,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::codec::{self, Malformed};
 use crate::offers::OFFERS_BYTES_MAX;
-use crate::{BaseLease, Commitments, Formats, Impairment, Incarnation, Name, NodeId, Offers, Peer};
+use crate::{BaseLease, Commitments, Formats, Impairment, Incarnation, Name, NodeId, Offers, Peer, StopStage};
 
 /// The most tags of a node.
 pub const TAGS_MAX: usize = 16;
@@ -190,7 +190,9 @@ impl Appended {
     fn encode(&self, bytes: &mut Vec<u8>) {
         let Self { formats, offers, impairment, commitments } = self;
         codec::encode(formats, bytes);
-        if commitments.base_lease != BaseLease::default() {
+        if commitments.stop_stage != StopStage::Stays {
+            codec::encode(&(offers, impairment, commitments, commitments.base_lease, commitments.stop_stage), bytes);
+        } else if commitments.base_lease != BaseLease::default() {
             codec::encode(&(offers, impairment, commitments, commitments.base_lease), bytes);
         } else if *commitments != Commitments::default() {
             codec::encode(&(offers, impairment, commitments), bytes);
@@ -256,6 +258,7 @@ impl Record {
         let impairment = impairment.filter(|impairment| !impairment.is_ejected || body.phase != Phase::Ready);
         let mut commitments: Commitments = codec::decode_appended(&mut appended);
         commitments.base_lease = codec::decode_appended(&mut appended);
+        commitments.stop_stage = codec::decode_appended(&mut appended);
         let name = Name::new(&body.name).map_err(|_| Malformed::OutOfRange("name"))?;
         if body.incarnation.boot == 0 {
             return Err(Malformed::OutOfRange("boot"));

@@ -112,6 +112,9 @@ mod proxying;
 pub mod router;
 #[cfg(feature = "admin")]
 pub mod server;
+#[cfg(feature = "library")]
+#[doc(hidden)]
+pub mod stopping;
 #[cfg(feature = "library-test-kit")]
 pub mod test_kit;
 #[cfg(feature = "library")]

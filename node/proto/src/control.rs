@@ -11,7 +11,7 @@ use swimring_membership::codec::Malformed;
 use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{
     Config, Delivery, Destination, Event, Instance, Instant, InvalidProfile, Loss, Membership, NodeId, Peer, Phase,
-    Rng, Start, State, Timers, Transmit,
+    Rng, Start, State, StopStage, Timers, Transmit,
 };
 
 use self::detectors::Announcement;
@@ -69,6 +69,7 @@ pub struct Control {
     rivals: Rivals,
     /// `None`: the driver runs no work in other processes, and publishes no lease.
     inherited_lease: Option<InheritedLease>,
+    stop_stage: StopStage,
     /// The reasons that the driver has found.
     reported: Reasons,
     eligibility: Eligibility,
@@ -142,6 +143,7 @@ impl Control {
             crash_loop: CrashLoop::default(),
             rivals: Rivals::default(),
             inherited_lease: None,
+            stop_stage: StopStage::Stays,
             reported: Reasons::default(),
             eligibility: Eligibility::new(),
             announced: Some(Announcement::first()),

@@ -38,8 +38,6 @@ pub mod inbound_call;
 pub mod jobs;
 #[doc(hidden)]
 pub mod leases;
-#[doc(hidden)]
-pub mod lingering;
 pub mod link;
 #[doc(hidden)]
 pub mod load;
@@ -72,5 +70,7 @@ mod testing;
 pub mod timebase;
 pub mod transient_owners;
 pub mod view;
+#[doc(hidden)]
+pub mod winding_down;
 #[doc(hidden)]
 pub mod work;

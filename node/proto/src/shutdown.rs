@@ -1,4 +1,5 @@
-//! The steps in which a node leaves its cluster, so that no call fails because of it.
+//! The steps in which a node leaves its cluster, so that no call fails because of it. They follow
+//! [winding down](crate::winding_down), and cannot be undone.
 //!
 //! The driver carries out each step, and asks again a moment later.
 
@@ -9,7 +10,7 @@ use swimring_membership::Instant;
 /// How often the driver asks for the next step.
 pub const POLL_EVERY: Duration = Duration::from_millis(10);
 /// How long the node still serves callers that do not know yet that its keys have new owners.
-const DRAIN_TIME: Duration = Duration::from_millis(500);
+pub(crate) const DRAIN_TIME: Duration = Duration::from_millis(500);
 /// How long the node takes to send its goodbye.
 const GOODBYE_TIME: Duration = Duration::from_millis(200);
 /// How long the other members may take to close their connections after their last replies. A paused member cannot delay
@@ -18,7 +19,7 @@ const CLOSING_MAX: Duration = Duration::from_millis(2_500);
 /// The most that is reserved for the goodbye at the end of the grace period.
 const GOODBYE_RESERVE_MAX: Duration = Duration::from_millis(1_500);
 /// The longest grace period.
-const GRACE_MAX: Duration = Duration::from_secs(86_400);
+pub(crate) const GRACE_MAX: Duration = Duration::from_secs(86_400);
 
 /// The work that is still in flight on a node.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Default)]

@@ -21,6 +21,7 @@ use swimring_proto::hello::{Class, Hello, HelloReply, Refusal};
 use swimring_proto::peers::{Command, ConnId, DialId, PeersEvent, Target};
 use swimring_proto::publishing::Publishing;
 use swimring_proto::view::{Rings, View};
+use swimring_proto::winding_down::Cordon;
 use swimring_ring::Placement;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::AbortHandle;
@@ -119,8 +120,8 @@ pub(crate) struct Gossip {
     pub(crate) met_other_ca_at: Arc<Lock<Option<Instant>>>,
     /// For the writes to the state directory.
     pub(crate) write_timer: Arc<Lock<WriteTimer>>,
-    /// When the application has cordoned the node, if it has.
-    pub(crate) cordoned_since: Lock<Option<Instant>>,
+    /// `None` unless the node is cordoned.
+    pub(crate) cordon: Lock<Option<Cordon>>,
 }
 
 impl Gossip {
@@ -182,7 +183,7 @@ pub(crate) fn start(start: GossipStart) -> io::Result<(Gossip, ToDial)> {
         reason: Arc::new(Lock::new(start.control.eligibility().reason())),
         met_other_ca_at: Arc::default(),
         write_timer: Arc::clone(start.state.write_timer()),
-        cordoned_since: Lock::default(),
+        cordon: Lock::default(),
     };
     let runtime = DriverRuntime::new(has_threads)?;
     let port = runtime.within(|| {

@@ -46,7 +46,6 @@ mod discovery;
 mod fan_out;
 mod fences;
 mod leaving;
-mod lingering;
 mod majority;
 mod offers;
 mod renewal;
@@ -58,6 +57,7 @@ mod start_error;
 mod stream_request;
 mod survey;
 mod validation;
+mod winding_down;
 
 /// How often `Swimring::ready` checks the state when the view has not changed.
 const READY_CHECK_EVERY: Duration = Duration::from_millis(100);

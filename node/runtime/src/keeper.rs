@@ -33,8 +33,11 @@ pub trait Keeper: Send + Sync + std::fmt::Debug {
     /// Ends when the values are there, or when they do not move. The change is safe either way.
     fn prefill(&self, prefill: Prefill) -> BoxFuture<'_, ()>;
 
-    /// Starts no more effects, and waits for those that run. Called before a node that leaves gives up its keys.
-    fn wind_down(&self) -> BoxFuture<'_, ()>;
+    /// Starts no more timers and effects.
+    fn end_effects(&self);
+
+    /// Whether effects are running.
+    fn has_running_effects(&self) -> bool;
 
     /// What the node reports of its values.
     fn counts(&self) -> Option<DataCounts>;

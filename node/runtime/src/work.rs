@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::{BoxFuture, join_all};
+use futures_util::future::BoxFuture;
 use swimring_membership::{OfferId, SHARDS_MAX, WORK_MAX, codec};
 use swimring_proto::member_report::{LiveReport, WorkReport};
 use swimring_proto::work::Question;
@@ -193,8 +193,12 @@ impl Work {
 
     /// Withdraws all offers permanently, and waits until their tasks have ended.
     pub async fn finish(&self) {
-        self.leaving.cancel();
+        self.withdraw_offers();
         self.finished.cancelled().await;
+    }
+
+    pub(crate) fn withdraw_offers(&self) {
+        self.leaving.cancel();
     }
 
     pub(crate) fn is_leaving(&self) -> bool {
@@ -203,13 +207,25 @@ impl Work {
 
     /// Whether a node that leaves has no more tasks.
     pub(crate) fn is_finished(&self) -> bool {
-        self.finished.is_cancelled() && self.live.lock().iter().all(|owner| owner.is_finished())
+        self.finished.is_cancelled() && self.live.lock().iter().all(|owner| owner.is_withdrawn() && owner.is_empty())
     }
 
-    /// Ends the tasks for keys that no other member would take over. The others end when their keys move.
-    pub(crate) async fn finish_last_keys(&self) {
-        let owners = self.live.lock().clone();
-        join_all(owners.iter().map(|owner| owner.finish_if_last())).await;
+    /// Whether a node that leaves still runs shards, jobs, or actors that it has told to end.
+    pub(crate) fn has_ending_tasks(&self) -> bool {
+        !self.finished.is_cancelled() || self.live.lock().iter().any(|owner| owner.is_withdrawn() && !owner.is_empty())
+    }
+
+    /// Ends the actors that no other member would take over. The others end when their keys move.
+    pub(crate) fn withdraw_last_actors(&self) {
+        for owner in self.live.lock().iter().filter(|owner| !owner.has_successor()) {
+            owner.withdraw();
+        }
+    }
+
+    pub(crate) fn withdraw_actors(&self) {
+        for owner in self.live.lock().iter() {
+            owner.withdraw();
+        }
     }
 
     pub(crate) fn has_key_tasks(&self) -> bool {

@@ -28,6 +28,7 @@ use swimring::front::Front;
 use swimring::server::admin::Render;
 use swimring::server::kv::{self, Store};
 use swimring::server::readiness::Departure;
+use swimring::stopping::{Stop, StopPolicy};
 use swimring::system::{OperatingSystem, System};
 use swimring::{Builder, StartError, Swimring, metrics};
 use swimring_runtime::host::HostSettings;
@@ -254,26 +255,27 @@ async fn wait_for_failure(node: &Swimring) -> Failure {
 async fn leave(running: &RunningNode, args: &NodeArgs) -> Result<(), Failure> {
     let RunningNode { node, store, departure, servers } = running;
     departure.begun.cancel();
-    let handing_over = async {
-        linger(running, args).await;
-        node.hand_over().await
+    let disconnecting = CancellationToken::new();
+    let disconnect = async {
+        disconnecting.cancel();
+        if !servers.close(GRACE).await {
+            tracing::warn!("some clients have not taken their answers in time");
+        }
     };
-    let is_handed_over = tokio::select! {
-        failure = wait_for_failure(node) => {
+    let stop = Stop {
+        finish_requests: Box::pin(linger(running, args)),
+        disconnect: Box::pin(disconnect),
+        ..Stop::new(stop_policy(args))
+    };
+    tokio::select! {
+        biased;
+        // After that, the node ends on purpose.
+        Some(failure) = disconnecting.run_until_cancelled(wait_for_failure(node)) => {
             node.close().await;
             return Err(failure);
         }
-        is_handed_over = handing_over => is_handed_over,
+        _ = stop.run(node) => {}
         never = report_progress(store) => match never {},
-    };
-    if !servers.close(GRACE).await {
-        tracing::warn!("some clients have not taken their answers in time");
-    }
-    if is_handed_over || !store.is_missed_only_if_dead() {
-        node.leave(GRACE).await;
-    } else {
-        // The other members then consider this node dead, and count on its files.
-        node.close().await;
     }
     departure.over.cancel();
     departure.servers.close();
@@ -296,16 +298,19 @@ async fn linger(RunningNode { node, servers, .. }: &RunningNode, args: &NodeArgs
             front::drain(door, args.front.app.is_some()).await;
         }
     };
-    let serving = async {
-        tokio::join!(clients, stop_work(node, args.front.drain));
-    };
-    if linger.is_zero() {
-        return serving.await;
-    }
+    tokio::join!(clients, stop_work(node, args.front.drain));
+}
+
+fn stop_policy(args: &NodeArgs) -> StopPolicy {
+    let linger = Duration::from_secs(args.options.linger);
+    let mut policy = StopPolicy::after_values(GRACE);
+    policy.serves_others_for = args.front.drain;
+    policy.hands_over_early = !linger.is_zero();
     let may_get_successor = args.options.has_seeds() && args.options.expect > 1;
-    let patience =
-        if may_get_successor { SUCCESSOR_WAIT_MAX.min(linger * SUCCESSOR_WAIT_LINGERS) } else { Duration::ZERO };
-    Values::from(node.clone()).host().linger(serving, patience).await;
+    if may_get_successor {
+        policy.awaits_successor_for = SUCCESSOR_WAIT_MAX.min(linger * SUCCESSOR_WAIT_LINGERS);
+    }
+    policy
 }
 
 /// Lets the processes of `swimring run` end, while the node still serves them.

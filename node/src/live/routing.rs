@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use swimring_membership::{Backoff, Instant, OfferId, codec};
+use swimring_membership::{Backoff, Instant, OfferId, StopStage, codec};
+use swimring_proto::work::keys::starts_tasks;
 use swimring_proto::work::mailbox::{ActorId, Subject};
 use swimring_runtime::calls::CallOptions;
 use swimring_runtime::typed::CallError;
@@ -101,13 +102,22 @@ impl<'a> Route<'a> {
         loop {
             let error = match self.deliver_once(deadline, &encode, &send).await {
                 // An attempt just before the deadline would end as "may have run".
-                Err(error) if error.is_transient() && clock.now() + 2 * pause < deadline => error,
+                Err(error) if error.is_transient() && clock.now() + 2 * pause < deadline && !self.is_in_vain() => error,
                 result => return result,
             };
             tracing::trace!(live = self.name, %error, "routing a command again");
             self.node.host.calls().within(clock.wait_until(clock.now() + pause)).await;
             pause = BACKOFF.after(pause);
         }
+    }
+
+    /// Whether this node and all members with the actor stop. A task that waited for the actor would hold up their shutdown.
+    fn is_in_vain(&self) -> bool {
+        if self.node.host.stop_stage() < StopStage::EndsTasks {
+            return false;
+        }
+        let service = OfferId::of(&service_of(self.name));
+        !self.node.view().members().any(|member| starts_tasks(member, service))
     }
 
     async fn deliver_once<T, F>(

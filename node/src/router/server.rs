@@ -15,7 +15,6 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{FutureExt, StreamExt, TryFutureExt};
 use hyper::Method;
-use swimring_proto::lingering::Others;
 use swimring_runtime::log_event;
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
@@ -25,6 +24,7 @@ use tower::{Service, service_fn};
 
 use crate::proxying::bodies::Download;
 use crate::proxying::endings::{Content, Ending};
+use crate::stopping::{Stop, StopPolicy};
 use crate::{NameLost, Swimring, Unfinished};
 
 /// These two fit into the 30 s that Kubernetes allows by default.
@@ -37,7 +37,8 @@ const EVENT_WITHIN: Duration = Duration::from_secs(1);
 ///
 /// 1. It accepts no more connections, and ends event streams and the WebSockets of [wrapped routers](super::AtOwner).
 /// 2. It waits for the requests in flight, which can still use the node.
-/// 3. The node hands its values over, lets its actors and shards finish, and leaves the cluster.
+/// 3. The node lets its shards and actors finish, hands its values over, and leaves the cluster. They can use maps to their end,
+///    even if all nodes stop together.
 ///
 /// A second signal closes the node at once. Handlers can extract `ConnectInfo<SocketAddr>`.
 ///
@@ -204,24 +205,24 @@ fn end_event_stream(response: Response, is_get: bool, closing: &CancellationToke
     Response::from_parts(head, body)
 }
 
-async fn shut_down(node: &Swimring, server: impl Future, times: Times) -> Result<(), ServeError> {
+async fn shut_down(node: &Swimring, server: impl Future + Send, times: Times) -> Result<(), ServeError> {
+    let stop = Stop {
+        finish_requests: Box::pin(finish_requests(node, server, times)),
+        awaits_absent_owners: false,
+        ..Stop::new(StopPolicy::after_values(times.leave))
+    };
+    let stopped = stop.run(node).await;
+    match stopped.unfinished {
+        _ if !stopped.is_handed_over => Err(ServeError::NotHandedOver),
+        Unfinished { own: 0, of_others: 0, .. } => Ok(()),
+        unfinished => Err(ServeError::Unfinished(unfinished)),
+    }
+}
+
+async fn finish_requests(node: &Swimring, server: impl Future, times: Times) {
     sleep(times.linger).await;
     node.host.calls().long_streams.server_closing.cancel();
     if timeout(times.requests, server).await.is_err() {
         log_event!(node.host.log(), WARN, "the node leaves before all requests have ended (`Serve::requests_within`)");
-    }
-    let has_stalled = tokio::select! {
-        biased;
-        // If all members stop, none takes the values.
-        _ = node.wait_for(|view| !Others::of(view).own_keys()) => false,
-        is_handed_over = node.hand_over() => !is_handed_over,
-    };
-    if has_stalled && node.values.store().is_some_and(|store| store.is_missed_only_if_dead()) {
-        return Err(ServeError::NotHandedOver);
-    }
-    match node.leave(times.leave).await {
-        _ if has_stalled => Err(ServeError::NotHandedOver),
-        Unfinished { own: 0, of_others: 0, .. } => Ok(()),
-        unfinished => Err(ServeError::Unfinished(unfinished)),
     }
 }

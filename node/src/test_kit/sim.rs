@@ -20,6 +20,7 @@ use super::incident::script::{CERTAIN, Port, Quality};
 use super::links::Rule;
 use super::registry::DiscoveryFault;
 use super::world::{App, Request, Running, Shared, Slot};
+use crate::stopping::StopPolicy;
 use crate::{Builder, StartError, Swimring};
 
 mod plans;
@@ -545,10 +546,13 @@ impl Sim {
 /// What a node does at SIGTERM, unless the test has its own handler.
 async fn shut_down(node: &Swimring) {
     if node.values.store().is_some_and(|store| store.data().bytes >= LARGE_STORE_BYTES) {
-        // If values are left, `leave` continues waiting for them.
+        let wound_down = node.host.wind_down(StopPolicy::after_values(GRACE), Box::pin(async {})).await;
+        // If values are left, the departure continues waiting for them.
         node.hand_over().await;
+        node.host.depart(wound_down).await;
+    } else {
+        node.leave(GRACE).await;
     }
-    node.leave(GRACE).await;
 }
 
 /// Whether a node stays without keys, because it cannot follow the epochs of its cluster.

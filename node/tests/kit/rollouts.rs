@@ -2,10 +2,10 @@
 
 use futures_util::future::join_all;
 use swimring::ring::Hashing;
+use swimring::stopping::{Stop, StopPolicy};
 use swimring::test_kit::Sim;
 use swimring::{Builder, Swimring};
 use swimring_proto::eligibility::Reason;
-use swimring_values::node::Values;
 use tokio::time::{sleep, timeout};
 
 use crate::app;
@@ -23,8 +23,12 @@ async fn start(sim: &Sim, statements: &str) -> Vec<Swimring> {
 fn stop(sim: &Sim, number: usize) {
     let node = sim.node(number);
     sim.spawn_on(number, async move {
-        Values::from(node.clone()).host().linger(sleep(10 * SECOND), 30 * SECOND).await;
-        node.leave(5 * SECOND).await;
+        let policy = StopPolicy {
+            hands_over_early: true,
+            awaits_successor_for: 30 * SECOND,
+            ..StopPolicy::after_values(5 * SECOND)
+        };
+        Stop { finish_requests: Box::pin(sleep(10 * SECOND)), ..Stop::new(policy) }.run(&node).await;
     });
 }
 

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use swimring_membership::{BaseLease, Commitments, Fault, Founding, Impairment, Incarnation, Instant, Phase};
+use swimring_membership::{
+    BaseLease, Commitments, Fault, Founding, Impairment, Incarnation, Instant, Phase, StopStage,
+};
 
 use super::Control;
 use crate::eligibility::crash_loop::{CrashLoop, Situation};
@@ -86,6 +88,7 @@ impl Control {
         commitments.stops_tasks = self.eligibility.stops_tasks();
         // A new member says so when it takes keys, which saves a record.
         commitments.follows_epochs = self.majority.follows_epochs() && !self.majority.is_newcomer();
+        commitments.stop_stage = self.stop_stage;
         if let Some(inherited) = self.inherited_lease {
             commitments.base_lease = self.membership.base_lease().max(inherited.at(now));
         }
@@ -174,6 +177,13 @@ impl Control {
             self.eligibility.handle_tasks_ended();
             self.process_events(now);
         }
+    }
+
+    /// Tells the other members how far this node's shutdown is.
+    #[doc(hidden)]
+    pub fn advance_stop(&mut self, now: Instant, stage: StopStage) {
+        self.stop_stage = self.stop_stage.max(stage);
+        self.process_events(now);
     }
 
     /// Lets this node take keys even if that ends the epochs of its cluster.

@@ -16,6 +16,7 @@ use swimring_ring::KeyHash;
 use self::claim::Claim;
 pub use self::claim::{Answer, Question};
 use self::plan::Plan;
+pub use self::plan::starts_tasks;
 use self::table::{Stage, Table};
 pub use self::turns::Ended;
 use super::fences::Fences;
@@ -180,18 +181,19 @@ impl<L: Posted> KeyTasks<L> {
 
     /// Whether another member would take the keys of this one.
     pub fn has_successor(&self) -> bool {
-        self.plan.has_other_owner
-    }
-
-    /// If all members give up their keys: whether the others have saved all their tasks. It asks them from now on.
-    pub fn await_other_saves(&mut self) -> bool {
-        self.has_successor() || self.claim.await_all()
+        self.plan.has_successor
     }
 
     /// Stops all tasks permanently.
     pub fn withdraw(&mut self, now: Instant) {
-        self.is_withdrawn = true;
-        self.review_all(now, None);
+        if !std::mem::replace(&mut self.is_withdrawn, true) {
+            self.review_all(now, None);
+        }
+    }
+
+    /// Whether [`withdraw`](Self::withdraw) was called.
+    pub fn is_withdrawn(&self) -> bool {
+        self.is_withdrawn
     }
 
     /// Whether no key has a task or waits for one.

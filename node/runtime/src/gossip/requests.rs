@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use quinn::Connection;
-use swimring_membership::{Incarnation, Instant, InvalidProfile, NodeId, Peer, Profile, WorkOffer};
+use swimring_membership::{Incarnation, Instant, InvalidProfile, NodeId, Peer, Profile, StopStage, WorkOffer};
 use swimring_proto::eligibility::Reason;
 use tokio::sync::oneshot;
 
@@ -22,6 +22,8 @@ pub(crate) enum ControlRequest {
     Seeds(Vec<SocketAddr>),
     /// The seeds may leave out members that are down, so one silent seed may stand for a whole cluster.
     SeedsAreListed,
+    /// Publish how far the shutdown is. Answered once the published view says so.
+    Stop(StopStage, oneshot::Sender<()>),
     /// Give up the keys permanently. Answered once the published view says so.
     Drain(oneshot::Sender<()>),
     /// Give up the keys while this is true. Answered once the published view says so.
@@ -88,6 +90,10 @@ impl Driver {
                 self.seeds = seeds;
             }
             ControlRequest::SeedsAreListed => self.control.note_listed_seeds(now),
+            ControlRequest::Stop(stage, done) => {
+                self.control.advance_stop(now, stage);
+                self.publish_waiters.push(done);
+            }
             ControlRequest::Drain(done) => {
                 self.control.command_majority(now, |majority| majority.begin_to_leave(now));
                 self.control.report(now, Reason::Leaving, true);

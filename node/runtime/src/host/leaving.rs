@@ -1,20 +1,18 @@
-//! How a node gives up its keys and ends: cordoning, leaving gracefully, and closing at once. [`Shutdown`] decides the steps.
+//! How a node gives up its keys and ends: cordoning, leaving gracefully, and closing at once. `Shutdown` decides the steps.
 
-use std::sync::MutexGuard;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use futures_util::future::{BoxFuture, OptionFuture, join4};
+use futures_util::future::{BoxFuture, OptionFuture};
 use swimring_membership::{Instant, Phase};
-use swimring_proto::lingering::Others;
-use swimring_proto::shutdown::{POLL_EVERY, Shutdown, ShutdownStep, Unfinished};
+use swimring_proto::shutdown::{POLL_EVERY, ShutdownStep, Unfinished};
+use swimring_proto::winding_down::{Cordon, Others, StopPolicy, WindDown};
 use tokio::sync::oneshot;
 
 use super::Host;
 use crate::gossip::ControlRequest;
 use crate::keeper::{Keeper, Prefill};
 use crate::log_event;
-use crate::work::LAST_CALL;
 
 /// How long a node that leaves waits until the other voters can do without its vote.
 const VOTE_HANDED_OVER_WITHIN: Duration = Duration::from_secs(5);
@@ -25,19 +23,31 @@ const CLOSE_MAX: Duration = Duration::from_secs(2);
 
 impl Host {
     pub async fn cordon(&self, cordoned: bool) {
-        if cordoned {
+        let since = self.present_cordon().map_or(self.clock().now(), |cordon| cordon.since);
+        self.set_cordon(cordoned.then_some(Cordon { since, is_hand_over: false })).await;
+    }
+
+    /// Gives up the keys for a successor. If none stays, the node's shutdown takes them back.
+    pub async fn cordon_for_hand_over(&self) {
+        if self.present_cordon().is_none() {
+            self.set_cordon(Some(Cordon { since: self.clock().now(), is_hand_over: true })).await;
+        }
+    }
+
+    async fn set_cordon(&self, cordon: Option<Cordon>) {
+        if cordon.is_some() {
             log_event!(self.log(), INFO, event = "draining", "this node is cordoned: it gives up its keys");
         } else {
             log_event!(self.log(), INFO, event = "ready", "this node takes keys again");
-            self.work().unsaved.store(0, Ordering::Relaxed);
+            if !self.work().is_leaving() {
+                self.work().unsaved.store(0, Ordering::Relaxed);
+            }
         }
+        *self.0.gossip.cordon.lock() = cordon;
         let (done, applied) = oneshot::channel();
-        self.ask(ControlRequest::Cordon(cordoned, done)).await;
+        self.ask(ControlRequest::Cordon(cordon.is_some(), done)).await;
         // If the node has ended, it owns no keys.
         _ = applied.await;
-        let now = self.clock().now();
-        let mut since = self.cordoned_since();
-        *since = cordoned.then(|| since.unwrap_or(now));
     }
 
     pub async fn uncordon(&self) {
@@ -49,36 +59,35 @@ impl Host {
         OptionFuture::from(self.keeper().map(|keeper| keeper.prefill(Prefill::Successors))).await;
     }
 
-    fn cordoned_since(&self) -> MutexGuard<'_, Option<Instant>> {
-        self.0.gossip.cordoned_since.lock()
+    pub(super) fn present_cordon(&self) -> Option<Cordon> {
+        *self.0.gossip.cordon.lock()
     }
 
     pub fn leave(&self, grace: Duration) -> BoxFuture<'_, Unfinished> {
-        Box::pin(self.leave_within(grace))
+        Box::pin(async move {
+            let wound_down = self.wind_down(StopPolicy::within(grace), Box::pin(async {})).await;
+            self.depart(wound_down).await
+        })
     }
 
-    async fn leave_within(&self, grace: Duration) -> Unfinished {
+    /// The second half of each graceful shutdown: gives up the keys and the vote permanently, finishes the calls, and closes.
+    pub fn depart(&self, wound_down: WindDown) -> BoxFuture<'_, Unfinished> {
+        self.calls().within(self.take_departure_steps(wound_down))
+    }
+
+    async fn take_departure_steps(&self, wound_down: WindDown) -> Unfinished {
         let calls = &self.0.calls;
         let clock = self.clock();
-        let mut shutdown = Shutdown::new(clock.now(), grace);
-        shutdown.note_cordoned(*self.cordoned_since());
+        let mut shutdown = wound_down.departure(clock.now());
+        shutdown.note_cordoned(self.present_cordon().map(|cordon| cordon.since));
         let work = self.work();
-        let effects = OptionFuture::from(self.keeper().map(Keeper::wind_down));
-        // Tasks and effects end first, so that they can store their results even at the last node. Values need the rest of the time.
-        _ = calls
-            .within(async {
-                let preparations = join4(work.finish(), work.finish_last_keys(), effects, self.prefill_successors());
-                tokio::time::timeout(grace / 3, preparations).await
-            })
-            .await;
         calls.long_streams.leaving.cancel();
         let mut cut_off = Unfinished::default();
         let mut unsaved_tasks = 0;
         let votes_until = clock.now() + VOTE_HANDED_OVER_WITHIN;
         loop {
-            if clock.now() + LAST_CALL.min(grace / 4) >= shutdown.last() {
-                work.last_call.cancel();
-            }
+            self.give_last_call_before(shutdown.last(), wound_down.grace());
+            self.publish_stage(self.stage_of_tasks()).await;
             let unfinished = calls.unfinished();
             let is_voter = clock.now() < votes_until && self.is_needed_as_voter();
             let has_leftovers = self.keeper().is_some_and(Keeper::has_leftovers);
@@ -135,7 +144,7 @@ impl Host {
     /// Each development cluster ends that way, and gets no warning.
     fn warn_of_dropped_values(&self) {
         let values = self.count_unsaved_values();
-        if values > 0 && !Others::of(&self.view()).own_keys() && self.0.registry.is_none() {
+        if values > 0 && !Others::of(&self.view()).own_keys && self.0.registry.is_none() {
             log_event!(
                 self.log(),
                 WARN,

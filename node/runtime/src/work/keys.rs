@@ -7,7 +7,6 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use swimring_membership::{Instant, OfferId, codec};
 use swimring_proto::member_report::LiveReport;
-use swimring_proto::shutdown::POLL_EVERY;
 use swimring_proto::work::keys::{Delivery, KeyTasks, Question, TaskId, TaskKey, TaskLimits};
 use swimring_proto::work::mailbox::{ActorId, Mailbox, Next};
 use tokio::sync::Notify;
@@ -127,27 +126,21 @@ impl KeyOwner {
         Ok(body.into())
     }
 
-    /// Whether a node that leaves may end. If all leave, the others need its vote until they have saved.
-    pub(super) fn is_finished(&self) -> bool {
-        let is_needed = self.with(|_, state| state.host.calls().majority.is_some() && !state.tasks.await_other_saves());
-        self.changed.notify_one();
-        self.is_empty() && is_needed != Some(true)
+    pub(super) fn is_withdrawn(&self) -> bool {
+        self.with(|_, state| state.tasks.is_withdrawn()).unwrap_or(true)
     }
 
     pub(super) fn is_empty(&self) -> bool {
         self.with(|_, state| state.tasks.is_empty()).unwrap_or(true)
     }
 
-    /// The tasks of the last owner end while it still has its keys, so that they can save to maps.
-    pub(super) async fn finish_if_last(&self) {
-        if self.with(|_, state| state.tasks.has_successor()) != Some(false) {
-            return;
-        }
+    pub(super) fn has_successor(&self) -> bool {
+        self.with(|_, state| state.tasks.has_successor()) == Some(true)
+    }
+
+    pub(super) fn withdraw(&self) {
         self.with(|now, state| state.tasks.withdraw(now));
         self.changed.notify_one();
-        while !self.is_empty() {
-            tokio::time::sleep(POLL_EVERY).await;
-        }
     }
 
     pub(super) fn report(&self) -> Option<LiveReport> {

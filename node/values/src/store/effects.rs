@@ -1,4 +1,4 @@
-//! What a store reports of its effects, and how a node that leaves waits for those that it runs.
+//! What a store reports of its effects.
 
 use std::sync::MutexGuard;
 use std::time::Duration;
@@ -6,7 +6,6 @@ use std::time::Duration;
 use swimring_membership::Instant;
 use swimring_membership::ordered::OrderedMap;
 use swimring_proto::member_report::EffectReport;
-use swimring_proto::shutdown::POLL_EVERY;
 use swimring_runtime::lock::Lock;
 
 use super::Store;
@@ -60,13 +59,5 @@ impl Store {
 
     pub(super) fn runs_effects(&self) -> bool {
         self.with(|replica| replica.stored.runs_jobs()) == Some(true)
-    }
-
-    /// Starts no more effects, and waits for those that run.
-    pub(super) async fn finish_effects(&self) {
-        self.change(|replica| replica.stored.close_agenda());
-        while self.runs_effects() {
-            tokio::time::sleep(POLL_EVERY).await;
-        }
     }
 }

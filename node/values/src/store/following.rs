@@ -137,8 +137,12 @@ impl Keeper for Store {
         Box::pin(self.run_prefill(prefill))
     }
 
-    fn wind_down(&self) -> BoxFuture<'_, ()> {
-        Box::pin(self.finish_effects())
+    fn end_effects(&self) {
+        self.change(|replica| replica.stored.close_agenda());
+    }
+
+    fn has_running_effects(&self) -> bool {
+        self.runs_effects()
     }
 
     fn counts(&self) -> Option<DataCounts> {

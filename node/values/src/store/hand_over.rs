@@ -5,6 +5,7 @@ use std::time::Duration;
 use swimring_membership::State;
 use swimring_proto::rebalancing::Patience;
 use swimring_proto::view::View;
+use swimring_proto::winding_down::Others;
 use swimring_runtime::host::Host;
 
 use super::Store;
@@ -25,8 +26,10 @@ impl Values {
         if store.is_empty() || is_only_member(&host.view()) {
             return true;
         }
-        host.prefill_successors().await;
-        host.cordon(true).await;
+        if Others::of(&host.view()).has_successor {
+            host.prefill_successors().await;
+        }
+        host.cordon_for_hand_over().await;
         await_takeover(host, store).await
     }
 }

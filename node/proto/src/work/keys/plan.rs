@@ -1,7 +1,7 @@
 //! Which members share the tasks of one name, by one view. The routes of their service divide the keys.
 
 use serde::Serialize;
-use swimring_membership::{Member, NodeId, OfferId, Phase};
+use swimring_membership::{Member, NodeId, OfferId, Phase, StopStage};
 
 use crate::view::View;
 use crate::work::plan::digest;
@@ -14,7 +14,8 @@ pub(super) struct Plan {
     /// The other members that may have tasks, including those that have given up their keys. Sorted.
     pub(super) peers: Vec<NodeId>,
     pub(super) lists_me: bool,
-    pub(super) has_other_owner: bool,
+    /// Whether another member takes keys, and still starts tasks.
+    pub(super) has_successor: bool,
     /// Whether a member that is not asked may be about to run tasks.
     has_joiner: bool,
 }
@@ -35,6 +36,11 @@ fn offers(member: &Member, service: OfferId) -> bool {
 fn may_have_tasks(member: &Member, service: OfferId) -> bool {
     let record = &member.record;
     offers(member, service) && (record.phase() != Phase::Joining || record.commitments().stops_tasks)
+}
+
+/// Whether the member takes keys of the service, and has not begun to end its tasks.
+pub fn starts_tasks(member: &Member, service: OfferId) -> bool {
+    offers(member, service) && member.serves() && member.record.commitments().stop_stage < StopStage::EndsTasks
 }
 
 impl<'a> Listing<'a> {
@@ -60,7 +66,9 @@ impl Plan {
             digest: digest(&listings),
             peers: with_tasks.map(|member| member.record.id()).filter(|id| *id != me).collect(),
             lists_me: listings.iter().any(|listing| listing.id == me),
-            has_other_owner: listings.iter().any(|listing| listing.id != me && listing.weight > 0),
+            has_successor: view
+                .members_by_lease()
+                .any(|member| member.record.id() != me && starts_tasks(member, service)),
             has_joiner: view
                 .members_by_lease()
                 .any(|member| offers(member, service) && !may_have_tasks(member, service)),
