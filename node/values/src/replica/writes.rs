@@ -354,10 +354,13 @@ impl<W> Replica<W> {
                 continue;
             }
             let has_held_values = Cell::new(false);
+            let has_evictable_copies = Cell::new(false);
             let is_own = |entry: &Entry| {
-                let is_served = entry.place() != key_hash && self.stored.access(entry.place()) == Access::Served;
-                let is_held = is_served && outbox_of(entry).holds_entity();
-                has_held_values.set(has_held_values.get() || is_held);
+                let is_copy = self.stored.access(entry.place()) != Access::Served;
+                let is_served = entry.place() != key_hash && !is_copy;
+                let is_held = outbox_of(entry).holds_entity();
+                has_held_values.set(has_held_values.get() || is_served && is_held);
+                has_evictable_copies.set(has_evictable_copies.get() || is_copy && !is_held);
                 is_served && !is_held
             };
             let mut cursor = self.stored.evictions.cursor;
@@ -365,8 +368,11 @@ impl<W> Replica<W> {
             self.stored.evictions.cursor = cursor;
             let victim = match victim {
                 Victim::Found(victim) => victim,
-                // The effects of those values need the reserve.
-                Victim::OfOthers if has_held_values.get() => return Err(Full),
+                // The effects of those values need the reserve. If copies fill the store, they keep its second half.
+                Victim::OfOthers if has_held_values.get() => {
+                    let may_borrow = has_evictable_copies.get() && self.stored.entries.fits_with_half_reserve(growth);
+                    return if may_borrow { Ok(()) } else { Err(Full) };
+                }
                 // Copies fill the store. Their owners evict them.
                 Victim::OfOthers if has_peers && self.stored.entries.fits(growth, 2) => break,
                 Victim::OfOthers | Victim::None => return Err(Full),
