@@ -15,7 +15,7 @@ use crate::view::View;
 
 const NODES: usize = 4;
 const STOP_WITHIN: Duration = Duration::from_secs(10);
-const ALIVE: Liveness = Liveness { term: Some(0), removals: 0 };
+pub(super) const ALIVE: Liveness = Liveness { term: Some(0), removals: 0 };
 
 fn work() -> OfferId {
     OfferId::of("orders")
@@ -57,15 +57,20 @@ struct Cluster {
     ended: Vec<Run>,
 }
 
+/// A ready member that knows no other one.
+pub(super) fn member(number: usize, boot: u8, preset: Preset) -> Membership {
+    let name = |text: &str| Name::new(text).unwrap();
+    let address = ([127, 0, 0, 1], number as u16 + 1).into();
+    let profile = Profile::new(name(&format!("n{number}")), address, address);
+    let start = Start { cluster: name("test"), profile, boot: boot.into(), process_id: boot.into(), seed: 1 };
+    let mut membership = Membership::new(Instant::ORIGIN, Config::preset(preset), start).unwrap();
+    membership.set_phase(Instant::ORIGIN, Phase::Ready);
+    membership
+}
+
 impl Node {
     fn new(number: usize, boot: u8) -> Self {
-        let name = |text: &str| Name::new(text).unwrap();
-        let address = ([127, 0, 0, 1], number as u16 + 1).into();
-        let profile = Profile::new(name(&format!("n{number}")), address, address);
-        let start = Start { cluster: name("test"), profile, boot: boot.into(), process_id: boot.into(), seed: 1 };
-        let mut membership = Membership::new(Instant::ORIGIN, Config::preset(Preset::Lan), start).unwrap();
-        membership.set_phase(Instant::ORIGIN, Phase::Ready);
-        Self { membership, worker: None }
+        Self { membership: member(number, boot, Preset::Lan), worker: None }
     }
 }
 
@@ -239,6 +244,23 @@ fn no_shard_runs_twice_and_fences_rise_however_views_differ() {
     for seed in 0..100 {
         run_schedule(seed);
     }
+}
+
+#[test]
+fn the_first_two_offers_meet_before_either_takes_a_shard() {
+    let mut cluster = Cluster::new(0);
+    cluster.running.clear();
+    for at in [0, 1] {
+        cluster.nodes[at] = Node::new(at, 2);
+        cluster.nodes[at].worker = Some(Worker::new(work(), 6, STOP_WITHIN));
+    }
+    // Their records take a second.
+    for at in [0, 1].repeat(5) {
+        cluster.step(at);
+        cluster.now = cluster.now + Duration::from_millis(100);
+    }
+    cluster.settle();
+    assert_eq!(cluster.running.len(), 6);
 }
 
 #[test]
