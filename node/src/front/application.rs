@@ -20,6 +20,7 @@ use tokio_io_timeout::TimeoutStream;
 use super::counts;
 use super::settings::{AppAddress, FrontSettings, HealthPath};
 use crate::Swimring;
+use crate::byte_stream::ByteStream;
 use crate::proxying::early_answers::ReadToEnd;
 use crate::proxying::lasting_share;
 
@@ -118,6 +119,9 @@ pub(super) struct Application {
     is_last_resort: AtomicBool,
     /// How long a write to the application may make no progress.
     write_timeout: Duration,
+    /// Takes the place of `address` in a simulation.
+    #[cfg(feature = "test-kit")]
+    pub(super) in_memory: std::sync::OnceLock<super::in_memory::Server>,
 }
 
 /// Counts as running until it is dropped.
@@ -141,6 +145,8 @@ impl Application {
             grace_began: Mutex::default(),
             is_last_resort: AtomicBool::new(false),
             write_timeout: settings.answer_timeout,
+            #[cfg(feature = "test-kit")]
+            in_memory: std::sync::OnceLock::new(),
         }
     }
 
@@ -193,7 +199,7 @@ impl Application {
     }
 
     /// Opens a connection. If it is refused, the application is unhealthy at once.
-    pub(super) async fn connect(&self) -> Result<ReadToEnd<Pin<Box<TimeoutStream<TcpStream>>>>, Unavailable> {
+    pub(super) async fn connect(&self) -> Result<ReadToEnd<Pin<Box<TimeoutStream<Box<dyn ByteStream>>>>>, Unavailable> {
         match self.open().await {
             Ok(stream) => {
                 let mut stream = TimeoutStream::new(stream);
@@ -208,10 +214,14 @@ impl Application {
         }
     }
 
-    async fn open(&self) -> std::io::Result<TcpStream> {
+    async fn open(&self) -> std::io::Result<Box<dyn ByteStream>> {
+        #[cfg(feature = "test-kit")]
+        if let Some(server) = self.in_memory.get() {
+            return Ok(Box::new(server.connect()?));
+        }
         let stream = timeout(TIMEOUT, TcpStream::connect(self.address.0.as_str())).await??;
         stream.set_nodelay(true)?;
-        Ok(stream)
+        Ok(Box::new(stream))
     }
 
     /// Updates the health after a check.

@@ -104,29 +104,30 @@ impl Drop for Running {
 
 /// The connection of a client, with any layers above TCP.
 pub(super) trait Socket: AsyncRead + AsyncWrite + Unpin {
-    fn tcp(&self) -> &TcpStream;
+    /// `None` in a simulation.
+    fn tcp(&self) -> Option<&TcpStream>;
 }
 
 impl Socket for TcpStream {
-    fn tcp(&self) -> &TcpStream {
-        self
+    fn tcp(&self) -> Option<&TcpStream> {
+        Some(self)
     }
 }
 
 impl Socket for tokio_rustls::server::TlsStream<TcpStream> {
-    fn tcp(&self) -> &TcpStream {
-        self.get_ref().0
+    fn tcp(&self) -> Option<&TcpStream> {
+        Some(self.get_ref().0)
     }
 }
 
 impl Socket for Box<dyn Socket + Send> {
-    fn tcp(&self) -> &TcpStream {
+    fn tcp(&self) -> Option<&TcpStream> {
         self.as_ref().tcp()
     }
 }
 
 impl<S: Socket> Socket for Pin<Box<TimeoutStream<S>>> {
-    fn tcp(&self) -> &TcpStream {
+    fn tcp(&self) -> Option<&TcpStream> {
         self.get_ref().tcp()
     }
 }
@@ -157,10 +158,15 @@ impl<S: Socket> Guarded<S> {
     /// would take a regular end for the end of the response.
     fn prepare_write(&mut self) -> io::Result<()> {
         if !self.resets && self.state.is_close_delimited.load(Relaxed) {
-            set_socket_linger(self.stream.tcp(), Some(Duration::ZERO))?;
+            self.set_linger(Some(Duration::ZERO))?;
             self.resets = true;
         }
         Ok(())
+    }
+
+    fn set_linger(&self, linger: Option<Duration>) -> io::Result<()> {
+        let Some(socket) = self.stream.tcp() else { return Ok(()) };
+        Ok(set_socket_linger(socket, linger)?)
     }
 
     /// Ready once the client has taken too long for a request head that the node waits for.
@@ -229,7 +235,7 @@ impl<S: Socket> AsyncWrite for Guarded<S> {
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         if self.lingering.is_none() {
             if self.resets {
-                set_socket_linger(self.stream.tcp(), None)?;
+                self.set_linger(None)?;
             }
             ready!(Pin::new(&mut self.stream).poll_shutdown(context))?;
         }

@@ -194,7 +194,12 @@ async fn serve_connection(
     }
 }
 
-async fn serve_http(shared: Arc<Shared>, stream: Box<dyn Socket + Send>, client: Client, state: Arc<ConnectionState>) {
+pub(super) async fn serve_http(
+    shared: Arc<Shared>,
+    stream: Box<dyn Socket + Send>,
+    client: Client,
+    state: Arc<ConnectionState>,
+) {
     let mut builder = http2::server();
     // Larger than the longest request head, so that the proxy can explain what is wrong with one that is a little too long.
     builder.http1().max_buf_size(2 * HEAD_BYTES_MAX).header_read_timeout(None).preserve_header_case(true);

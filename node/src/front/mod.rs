@@ -59,6 +59,8 @@ pub mod framing;
 mod guarded;
 mod headers;
 mod http2;
+#[cfg(feature = "test-kit")]
+mod in_memory;
 mod instances;
 mod listener;
 mod logins;

@@ -94,7 +94,8 @@ struct Clients {
     last_run: AtomicU64,
 }
 
-pub(super) fn router(node: Swimring) -> Router {
+/// The routes of the admin endpoint that `swimring run` uses.
+pub fn router(node: Swimring) -> Router {
     let clients = Clients { node, offers: Lock::default(), runs: Lock::default(), last_run: AtomicU64::new(0) };
     Router::new()
         .route("/work/{name}", get(offer).delete(withdraw))

@@ -24,7 +24,7 @@ use tower::ServiceExt;
 use self::app::{Cluster, FLOOD_MESSAGES, close_code, request};
 use crate::key_of;
 
-mod app;
+pub(super) mod app;
 mod transparency;
 
 const SECOND: Duration = Duration::from_secs(1);

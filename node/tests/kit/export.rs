@@ -10,7 +10,7 @@ use tokio::time::sleep;
 use super::majority::{KEYS, SECOND, numbers, write_all};
 
 /// Of a cluster that should have three members.
-async fn export(node: &Swimring) -> Result<Vec<Record>, String> {
+pub(super) async fn export(node: &Swimring) -> Result<Vec<Record>, String> {
     let mut records = Vec::new();
     let mut next = Some(Position::default());
     while let Some(from) = next {

@@ -39,6 +39,8 @@ mod set_aside;
 mod sharing;
 mod silent_streams;
 mod speed;
+mod stopping;
+mod table;
 mod tokens;
 mod transfers;
 mod values;

@@ -6,7 +6,7 @@ use swimring_membership::codec::{self, Blob};
 use swimring_membership::wire::{Header, Message, Update};
 use swimring_membership::{
     Commitments, Config, Fault, Formats, Impairment, Incarnation, Instant, Membership, Name, NodeId, OfferId, Offers,
-    Peer, Phase, Preset, Profile, Record, Settings, Start, WorkOffer,
+    Peer, Phase, Preset, Profile, Record, Settings, Start, StopStage, WorkOffer,
 };
 
 use super::{bytes, hex, text};
@@ -165,6 +165,22 @@ fn commitments_follow_the_impairment() {
     member.announce(now, Phase::Joining, None, commitments);
     assert_eq!(member.record().commitments(), commitments);
     assert!(hex(member.record().bytes()).ends_with("fbff7f000000000100"));
+}
+
+#[test]
+fn the_lease_and_the_stage_of_a_shutdown_follow_the_commitments_of_0_1_5() {
+    let now = Instant::from_millis(1_000);
+    let mut member = member("a", now);
+    let mut commitments = Commitments::default();
+    commitments.follows_epochs = true;
+    commitments.base_lease = member.base_lease();
+    let stages = [StopStage::Stays, StopStage::ServesClients, StopStage::EndsTasks, StopStage::Finished];
+    for (stage, bytes) in stages.into_iter().zip(["", "01", "02", "03"]) {
+        commitments.stop_stage = stage;
+        member.announce(now, Phase::Ready, None, commitments);
+        assert_eq!(member.record().commitments(), commitments);
+        assert!(hex(member.record().bytes()).ends_with(&format!("fbff7f000000000001fbd007{bytes}")));
+    }
 }
 
 /// Asks `member` for the record of `id`, as `asker`, and returns the records in its answer.

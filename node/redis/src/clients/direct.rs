@@ -1,13 +1,19 @@
 //! A client without a socket, for the simulator. Its commands are batched, repeated and woken like those of a connection.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
+use futures_util::stream::{BoxStream, unfold};
 
 use super::blocked;
 use super::keyed::{self, Keyed, Origin};
+use super::pubsub::{self, Subscriptions};
 use crate::commands::blocking::Blocking;
 use crate::commands::reply::Reply;
 use crate::commands::split::Command;
 use crate::node::Redis;
+use crate::rdb::Record;
+use crate::transfer::import::{self, Verdict};
 
 /// Takes valid commands on keys of database 0.
 pub struct DirectClient(Redis);
@@ -39,5 +45,29 @@ impl DirectClient {
             Err(error) => Err(error),
         };
         result.unwrap_or_else(|error| error)
+    }
+
+    /// Runs `PUBLISH`.
+    pub async fn publish(&self, channel: &str, text: &str) -> Reply {
+        pubsub::run(&self.0, "PUBLISH", &words(&[channel, text])).await.unwrap_or_else(|error| error)
+    }
+
+    /// Runs `SUBSCRIBE`, and returns the messages. Each subscriber of a node needs its own `id`.
+    ///
+    /// # Errors
+    /// If the node has not joined its cluster.
+    pub async fn subscribe(&self, id: u64, channel: &str) -> Result<BoxStream<'static, Arc<Reply>>, Reply> {
+        let mut subscriptions = Subscriptions::new(self.0.clone(), id);
+        subscriptions.change("SUBSCRIBE", &words(&[channel])).await?;
+        let next = async |mut subscriptions: Subscriptions| Some((subscriptions.next().await?, subscriptions));
+        Ok(Box::pin(unfold(subscriptions, next)))
+    }
+
+    /// Stores the records of an export, as `swimring import --replace` does.
+    ///
+    /// # Errors
+    /// If their owners do not answer.
+    pub async fn import(&self, records: &[Record]) -> Result<Vec<Verdict>, String> {
+        import::batch(&self.0, records, true).await
     }
 }

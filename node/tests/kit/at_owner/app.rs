@@ -221,13 +221,15 @@ impl Cluster {
 /// A connection in memory to a server at a node.
 pub(super) fn connect(sim: &Sim, node: usize, app: Router) -> DuplexStream {
     let (near, far) = tokio::io::duplex(4 << 10);
-    sim.spawn_on(node, async move {
-        let mut server = auto::Builder::new(TokioExecutor::new());
-        server.http1().auto_date_header(false);
-        server.http2().auto_date_header(false).enable_connect_protocol();
-        _ = server.serve_connection_with_upgrades(TokioIo::new(far), TowerToHyperService::new(app)).await;
-    });
+    sim.spawn_on(node, serve_connection(far, app));
     near
+}
+
+pub(crate) async fn serve_connection(connection: DuplexStream, app: Router) {
+    let mut server = auto::Builder::new(TokioExecutor::new());
+    server.http1().auto_date_header(false);
+    server.http2().auto_date_header(false).enable_connect_protocol();
+    _ = server.serve_connection_with_upgrades(TokioIo::new(connection), TowerToHyperService::new(app)).await;
 }
 
 pub(super) struct Answer {
@@ -251,7 +253,7 @@ impl Answer {
     }
 }
 
-pub(super) fn request(method: &str, target: &str) -> Request {
+pub(crate) fn request(method: &str, target: &str) -> Request {
     Request::builder().method(method).uri(target).body(Body::empty()).expect("the request is valid")
 }
 

@@ -1,0 +1,80 @@
+//! Each way to use Swimring against each ordinary event. `docs/guarantees.md` has the table that this checks.
+//!
+//! One application runs all rows at once, so a column is one run in each mode. A new [`Row`](rows::Row) meets all events, and a new
+//! [`Event`] all rows.
+
+use self::cluster::{Cluster, Mode};
+use self::events::Event;
+
+mod cluster;
+mod column;
+mod events;
+mod ledger;
+mod requests;
+mod rows;
+
+/// A cell that does not keep its promise yet. The guarantees list it among the known violations.
+struct KnownFault {
+    row: &'static str,
+    event: Event,
+    /// A part of the complaint. Any other one still fails the test.
+    symptom: &'static str,
+}
+
+const KNOWN_FAULTS: &[KnownFault] = &[
+    KnownFault { row: "actor", event: Event::FullStore, symptom: "an alarm does not ring in time" },
+    KnownFault { row: "actor", event: Event::Eviction, symptom: "an alarm does not ring in time" },
+    KnownFault { row: "actor", event: Event::Burst, symptom: "MailboxFull" },
+    KnownFault { row: "map", event: Event::FullStore, symptom: "a timer does not run once and in time" },
+    KnownFault { row: "map", event: Event::Eviction, symptom: "a timer does not run once and in time" },
+];
+
+fn run_column(event: Event, mode: Mode, seed: u64) {
+    crate::seeds([seed]).run(async |sim| {
+        let cluster = Cluster::start(&sim, mode, event).await;
+        let column = event.play(&cluster).await;
+        let mut complaints = cluster.check(&column).await;
+        for known in KNOWN_FAULTS.iter().filter(|known| known.event == event) {
+            let count = complaints.len();
+            complaints.retain(|complaint| complaint.row != known.row || !complaint.text.contains(known.symptom));
+            assert!(complaints.len() < count, "{} holds now: remove it from the known faults", known.row);
+        }
+        assert!(complaints.is_empty(), "{event:?} during {:?}: {complaints:#?}", column.during);
+    });
+}
+
+macro_rules! columns {
+    ($($name:ident: $event:ident,)*) => {$(
+        mod $name {
+            use super::{Event, Mode, run_column};
+
+            #[test]
+            fn in_the_default_mode() {
+                run_column(Event::$event, Mode::Default, 0);
+            }
+
+            #[test]
+            fn in_majority_mode() {
+                run_column(Event::$event, Mode::Majority, 0);
+            }
+        }
+    )*};
+}
+
+columns! {
+    a_rolling_deploy: RollingDeploy,
+    two_nodes_leave_together: TwoLeave,
+    a_crash: Crash,
+    a_partition: Partition,
+    all_nodes_stop_and_start: StopOfAll,
+    a_full_store: FullStore,
+    eviction: Eviction,
+    a_burst: Burst,
+    a_backup_and_its_restore: Restore,
+}
+
+/// A firewall that rejects makes the majority remove the member at once, so nearly all of its lease is left.
+#[test]
+fn the_minority_stops_before_the_majority_starts_for_every_way_to_find_an_owner() {
+    run_column(Event::RejectingFirewall, Mode::Majority, 1);
+}
