@@ -13,7 +13,7 @@ use crate::view::View;
 #[cfg(test)]
 mod tests;
 
-/// How long nodes that get their signals together may take to hear of that. A node that hears it later takes its keys back.
+/// How long nodes that get their signals together may take to hear of that. The last owner waits so long for news of tasks.
 const HEARD_WITHIN: Duration = Duration::from_millis(100);
 /// For how long a node that still has clients remains able to take its keys back.
 const TOGETHER_WITHIN: Duration = Duration::from_secs(1);
@@ -213,9 +213,7 @@ impl WindDown {
     fn prepare_hand_over(&self, now: Instant, found: &Situation) -> Step {
         let is_prefilled = found.is_prefilled || self.is_hurried(now) && !self.policy.awaits_values;
         let awaits_tasks = found.has_ending_tasks && found.stage == StopStage::EndsTasks && !self.is_hurried(now);
-        if !self.has_heard_others(now) {
-            Step::Wait
-        } else if !is_prefilled {
+        if !is_prefilled {
             self.once(Step::Prefill)
         } else if awaits_tasks {
             Step::Wait

@@ -210,6 +210,10 @@ impl Work {
         self.finished.is_cancelled() && self.live.lock().iter().all(|owner| owner.is_withdrawn() && owner.is_empty())
     }
 
+    pub(crate) fn await_unannounced_saves(&self) -> bool {
+        self.live.lock().iter().any(|owner| owner.await_unannounced_saves())
+    }
+
     /// Whether a node that leaves still runs shards, jobs, or actors that it has told to end.
     pub(crate) fn has_ending_tasks(&self) -> bool {
         !self.finished.is_cancelled() || self.live.lock().iter().any(|owner| owner.is_withdrawn() && !owner.is_empty())

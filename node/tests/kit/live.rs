@@ -360,6 +360,21 @@ fn nodes_that_all_leave_keep_their_majority_until_the_last_one_has_saved() {
     });
 }
 
+/// A node of 0.1.5 that stops looks like one that is cordoned.
+#[test]
+fn nodes_that_leave_also_wait_for_the_saves_of_a_member_that_does_not_announce_its_stop() {
+    crate::seeds([0]).run(async |sim| {
+        let events = Events::default();
+        let app = events.app(TASKS);
+        sim.start(3, move |builder| app(builder).majority(3)).await;
+        let key = key_of(&sim, 2);
+        call(&sim, 0, &key, Command::SaveFor(8 * SECOND)).await.unwrap();
+        sim.node(2).cordon(true).await;
+        timeout(15 * SECOND, join_all((0..2).map(|node| sim.leave(node)))).await.unwrap();
+        assert_eq!(events.of(&key), ["n2 loads", "n2 saves"]);
+    });
+}
+
 #[test]
 fn a_long_command_is_not_idle_and_a_short_leave_counts_the_tasks_that_it_drops() {
     crate::seeds([0]).run(async |sim| {

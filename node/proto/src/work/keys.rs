@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use swimring_membership::ordered::OrderedSet;
-use swimring_membership::{Instant, NodeId, OfferId};
+use swimring_membership::{Instant, NodeId, OfferId, StopStage};
 use swimring_ring::KeyHash;
 
 use self::claim::Claim;
@@ -182,6 +182,14 @@ impl<L: Posted> KeyTasks<L> {
     /// Whether another member would take the keys of this one.
     pub fn has_successor(&self) -> bool {
         self.plan.has_successor
+    }
+
+    /// Whether members that have given up their keys without publishing a stage, as 0.1.5 does, may still be saving. It asks them
+    /// from now on, unless there is a successor.
+    pub fn await_unannounced_saves(&mut self) -> bool {
+        let mut peers = self.plan.peers.iter().filter_map(|peer| self.view.member(*peer));
+        let has_peer_without_stage = peers.any(|peer| peer.record.commitments().stop_stage == StopStage::Stays);
+        has_peer_without_stage && !self.has_successor() && !self.claim.await_all()
     }
 
     /// Stops all tasks permanently.

@@ -91,7 +91,7 @@ impl Host {
             let unfinished = calls.unfinished();
             let is_voter = clock.now() < votes_until && self.is_needed_as_voter();
             let has_leftovers = self.keeper().is_some_and(Keeper::has_leftovers);
-            shutdown.note_entries(is_voter || has_leftovers || !work.is_finished());
+            shutdown.note_entries(is_voter || has_leftovers || !work.is_finished() || work.await_unannounced_saves());
             match shutdown.next(clock.now(), unfinished, calls.connections().open_count()) {
                 ShutdownStep::GiveUpKeys => self.ask_by(shutdown.last(), ControlRequest::Drain).await,
                 ShutdownStep::StopAccepting => {

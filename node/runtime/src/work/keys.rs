@@ -126,6 +126,14 @@ impl KeyOwner {
         Ok(body.into())
     }
 
+    /// Whether members of an earlier release need this node's vote until their actors have saved.
+    pub(super) fn await_unannounced_saves(&self) -> bool {
+        let is_needed =
+            self.with(|_, state| state.host.calls().majority.is_some() && state.tasks.await_unannounced_saves());
+        self.changed.notify_one();
+        is_needed == Some(true)
+    }
+
     pub(super) fn is_withdrawn(&self) -> bool {
         self.with(|_, state| state.tasks.is_withdrawn()).unwrap_or(true)
     }

@@ -51,13 +51,15 @@ pub(super) struct Claim {
 struct Holdout {
     /// The wanted keys that the member may run.
     keys: OrderedSet<TaskKey>,
+    /// Whether this node waits for all its tasks to end.
+    is_awaited: bool,
     is_asked: bool,
     ask_at: Instant,
 }
 
 impl Holdout {
     fn due_at(&self) -> Option<Instant> {
-        (!self.is_asked && !self.keys.is_empty()).then_some(self.ask_at)
+        (!self.is_asked && (self.is_awaited || !self.keys.is_empty())).then_some(self.ask_at)
     }
 }
 
@@ -73,6 +75,14 @@ impl Claim {
             holdout.keys.insert(key.clone());
             holdout.ask_at = Instant::ORIGIN;
         }
+    }
+
+    /// Asks all members until they run only their own keys. Returns whether they have said so.
+    pub(super) fn await_all(&mut self) -> bool {
+        for holdout in self.holdouts.values_mut() {
+            holdout.is_awaited = true;
+        }
+        self.holdouts.is_empty()
     }
 
     /// Whether no other member runs this wanted key.
