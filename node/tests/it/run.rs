@@ -7,6 +7,7 @@ use std::process::{Command, Output, Stdio};
 use rustix::process::Signal;
 
 use crate::harness::example::program;
+use crate::harness::node::stop_all;
 use crate::harness::process::assert_fails;
 use crate::harness::{Process, TIMEOUT, Testbed, eventually, run, swimring, text, wait_for_agreement, wait_until};
 
@@ -90,6 +91,30 @@ fn each_shard_has_one_process_through_a_stop_and_a_kill_of_run() {
     assert!(lines(&testbed).iter().any(|line| line.starts_with("stop")), "the process had time to end");
     drop(at_b);
     wait_for_owners(&testbed, &["a", "a", "a"]);
+}
+
+/// Stores ten keys through its node when it is told to stop, each shard at another time, and logs the status lines.
+const SAVING_WORKER: &str = r#"
+    request='exec 3<>"/dev/tcp/${0/://}"; printf "PUT /kv/$1 HTTP/1.0\r\nhost: $0\r\n\r\n" >&3; head -n 1 <&3'
+    trap 'sleep $SWIMRING_SHARD; for key in 0 1 2 3 4 5 6 7 8 9; do bash -c "$request" $http $key >>"$0.$1"; done; exit' TERM
+    echo "start $SWIMRING_SHARD $1 $SWIMRING_FENCE" >>"$0"
+    sleep 1000 & wait"#;
+
+#[test]
+fn processes_can_store_their_positions_when_all_nodes_stop_together() {
+    let testbed = Testbed::new();
+    let mut nodes: [_; 3] = testbed.cluster(&["--majority", "--expect", "3"]);
+    let names = ["a", "b", "c"];
+    let _runners = Vec::from_iter(names.iter().zip(&nodes).map(|(name, node)| {
+        let script = format!("http={}{SAVING_WORKER}", node.http.as_ref().unwrap());
+        start_runner(&testbed, name, &["--work", "orders", "--shards", "3"], &script)
+    }));
+    wait_for_owners(&testbed, &names);
+    stop_all(&mut nodes);
+    for name in names {
+        let responses = testbed.read(&format!("runs.{name}"));
+        assert!(responses.lines().count() >= 10 && responses.lines().all(|line| line.contains(" 20")), "{responses}");
+    }
 }
 
 #[test]

@@ -72,7 +72,7 @@ fn syncing(builder: Builder) -> Builder {
 async fn stop_and_start_all(sim: &Sim, way: Way, spread: Duration) {
     sleep(3 * SECOND + SAVE_TAKES).await;
     let counters = sim.node(0).actors(COUNTERS);
-    join_all((0..KEYS).map(async |key| counters.call(key.to_string(), &()).await.unwrap())).await;
+    join_all((0..KEYS).map(async |key| counters.call(key.to_string(), &()).await.expect("the actor answers"))).await;
 
     sim.on_shutdown(move |_, node| async move { assert_eq!(way.stop(node).await, Unfinished::default()) });
     let numbers = sim.numbers();

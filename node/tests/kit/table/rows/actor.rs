@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
@@ -26,14 +26,14 @@ enum Command {
     Add(Id),
     Read,
     SetAlarm(Id),
-    Ring(Id),
+    Ring { id: Id, due: SystemTime },
 }
 
 pub(super) struct Actors {
     sim: Sim,
     ledger: Ledger,
-    /// When each alarm first rang.
-    rings: Lock<BTreeMap<Id, Duration>>,
+    /// How late each alarm first rang, by the clock of its node. `None`: early.
+    rings: Lock<BTreeMap<Id, Option<Duration>>>,
     /// What the watcher at each node shows, or why it has ended.
     watched: Lock<BTreeMap<usize, Result<Vec<Id>, String>>>,
 }
@@ -70,12 +70,16 @@ impl Actors {
                 }
                 Command::Read => {}
                 Command::SetAlarm(id) => {
-                    if let Err(error) = live.set_alarm(live.time_of_day() + TIMER_AFTER, &Command::Ring(id)).await {
+                    let due = live.time_of_day() + TIMER_AFTER;
+                    if let Err(error) = live.set_alarm(due, &Command::Ring { id, due }).await {
                         reply.refuse(error);
                         continue;
                     }
                 }
-                Command::Ring(id) => _ = self.rings.lock().entry(id).or_insert(self.sim.elapsed()),
+                Command::Ring { id, due } => {
+                    let late = live.time_of_day().duration_since(due).ok();
+                    self.rings.lock().entry(id).or_insert(late);
+                }
             }
             reply.send(&cart);
         }
@@ -104,10 +108,7 @@ impl Actors {
 
     fn check_alarms(&self, column: &Column, acknowledged: &[Request]) -> Verdict {
         let rings = self.rings.lock();
-        let is_punctual = |request: &Request| {
-            let allowed = request.time.start + TIMER_AFTER..request.time.end + TIMER_AFTER + column.longest_pause();
-            rings.get(&request.id).is_some_and(|at| allowed.contains(at))
-        };
+        let is_punctual = |request: &Request| matches!(rings.get(&request.id), Some(Some(late)) if *late < column.longest_pause() + request.time.end - request.time.start);
         let with_alarm = acknowledged.iter().filter(|request| sets_alarm(request.id) && !column.misses_backup(request));
         let missed = with_alarm.filter(|request| !is_punctual(request));
         none("an alarm does not ring in time", missed.map(|request| (request, rings.get(&request.id))))
