@@ -1,7 +1,6 @@
 //! Calls whose bodies are serde values. This file has those in bincode.
 
 use std::borrow::Cow;
-use std::cell::Cell;
 use std::fmt::Display;
 use std::future::Future;
 use std::marker::PhantomData;
@@ -12,26 +11,27 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use swimring_forwarder::{NotExecuted, Outcome, Unknown};
 
-use self::bounded_decode::Bounded;
-pub use self::named::named;
+use self::decoder::Decoder;
+pub use self::named::{answer_named, named};
+use self::reading::{Matching, Reading};
 use crate::calls::CallResponse;
 use crate::host::CallRequest;
 use crate::service::{Handler, Request, ServiceError, handler};
 
-#[doc(hidden)]
-pub mod bounded_decode;
+mod decoder;
+mod depth;
+mod encoder;
 #[doc(hidden)]
 pub mod format;
+mod losses;
+mod message_pack;
 mod named;
+mod nested_options;
+mod readers;
+mod reading;
 
 /// The most bytes that bincode may claim while it decodes one value.
 const VALUE_BYTES_MAX: usize = 256 * 1_024 * 1_024;
-/// How much memory the decoded elements may take for each byte of the body. A small `u64` is 1 byte in the body, and
-/// 8 bytes in memory.
-const ELEMENT_BYTES_EACH: usize = 8;
-/// How much more memory they may take in any case, in bytes: a list of mostly empty records is legitimate, and grows
-/// by a larger factor.
-const ELEMENT_BYTES_FREE: usize = 64 * 1_024 * 1_024;
 
 const CONFIG: Configuration<LittleEndian, Varint, Limit<VALUE_BYTES_MAX>> = config::standard().with_limit();
 
@@ -46,9 +46,11 @@ enum Cause {
     Positional(#[source] bincode::error::EncodeError),
     #[error("the value cannot be encoded: {0}")]
     Named(String),
+    #[error("the type {0} cannot read the value that it has written: {1}")]
+    Unreadable(&'static str, String),
 }
 
-/// Why a call has no value.
+/// Why a call has no value. With the feature `router` or `admin`, it is also a response of axum.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[expect(clippy::exhaustive_enums, reason = "frozen by a release")]
 pub enum CallError {
@@ -78,6 +80,7 @@ impl CallRequest {
     ///
     /// # Errors
     /// If the value cannot be encoded.
+    #[doc(hidden)]
     pub fn with_value<T: Serialize>(
         service: impl Into<Cow<'static, str>>,
         key: impl Into<Bytes>,
@@ -92,6 +95,7 @@ impl CallResponse {
     ///
     /// # Errors
     /// Why there is no value, and whether the call may have run.
+    #[doc(hidden)]
     pub fn value<T: DeserializeOwned>(self) -> Result<T, CallError> {
         decode(&self.into_result()?).ok_or(CallError::Undecodable)
     }
@@ -116,17 +120,16 @@ pub fn encode(value: &impl Serialize) -> Result<Vec<u8>, Unencodable> {
     bincode::serde::encode_to_vec(value, CONFIG).map_err(|problem| Unencodable(Cause::Positional(problem)))
 }
 
-/// How much memory the elements of a value may take that is decoded from `body`.
-pub fn memory_for(body: &[u8]) -> Cell<usize> {
-    Cell::new(ELEMENT_BYTES_FREE + body.len() * ELEMENT_BYTES_EACH)
-}
-
 /// Decodes the body of a call. `None` if it is no such value, or would take too much memory.
 #[doc(hidden)]
 pub fn decode<T: DeserializeOwned>(body: &[u8]) -> Option<T> {
-    let left = memory_for(body);
-    let seed = Bounded::new(PhantomData::<T>, &left);
-    let (value, used) = bincode::serde::seed_decode_from_slice(seed, body, CONFIG).ok()?;
+    let mut decoded = None;
+    let read = depth::with_room(depth::DECODED_MAX, &mut |depth_limit| {
+        let reading = Reading::new(body, depth_limit, Matching::Exact, None);
+        decoded = bincode::serde::seed_decode_from_slice(Decoder::new(PhantomData::<T>, &reading), body, CONFIG).ok();
+        Ok(())
+    });
+    let (value, used) = read.ok().and(decoded)?;
     (used == body.len()).then_some(value)
 }
 

@@ -1,16 +1,21 @@
-//! The two ways in which values of an application become bytes.
+//! The two ways in which values of an application become bytes. **What was accepted arrives as it was sent.**
 
-use std::marker::PhantomData;
+use std::any::type_name;
 
-use rmp_serde::config::BytesMode;
-use serde::de::{DeserializeOwned, DeserializeSeed};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::bounded_decode::Bounded;
+use super::message_pack::{self, Decoded};
+pub use super::message_pack::{NIL, embed, encode_packed};
+pub use super::readers::Readers;
+use super::reading::Matching;
 use super::{Cause, Unencodable};
 
-/// MessagePack's `nil`. It stands for `None`, `Some(())` and `Some(None)` alike, so at the top level bincode follows to say which.
-pub const NIL: u8 = 0xc0;
+#[cfg(test)]
+mod tests;
+
+/// Begins a value in bincode, where one with names is expected. MessagePack never uses this byte.
+pub const BY_POSITION: u8 = 0xc1;
 
 /// `swimring::Encoding` documents them.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -23,72 +28,58 @@ pub enum Format {
 impl Format {
     pub fn encode(self, value: &(impl Serialize + ?Sized)) -> Result<Vec<u8>, Unencodable> {
         match self {
-            Self::Named => encode_named(value, BytesMode::Normal),
+            Self::Named => Ok(message_pack::encode(value)?.bytes),
             Self::Positional => super::encode(&value),
         }
     }
 
     /// The error is the decoder's reason, which may quote the value.
     pub fn decode<T: DeserializeOwned>(self, bytes: &[u8]) -> Result<T, String> {
-        if self == Self::Positional {
-            return super::decode(bytes).ok_or_else(|| "it was written without field names".into());
+        match self {
+            Self::Named => decode_named(bytes).map(warn_of_loss),
+            Self::Positional => decode_positional(bytes),
         }
-        let nested_none = bytes.strip_prefix(&[NIL]).filter(|which| which.first() == Some(&1));
-        if let Some(value) = nested_none.and_then(super::decode) {
-            return Ok(value);
-        }
-        let mut deserializer = rmp_serde::Deserializer::from_read_ref(bytes).with_human_readable();
-        let decoded = Bounded::new(PhantomData::<T>, &super::memory_for(bytes)).deserialize(&mut deserializer);
-        decoded.map_err(|problem| problem.to_string())
+    }
+
+    /// Refuses a value that would be stored, and could never be read.
+    pub fn check_readable<T: DeserializeOwned>(self, bytes: &[u8]) -> Result<(), Unencodable> {
+        self.decode::<T>(bytes).map(drop).map_err(|why| Unencodable(Cause::Unreadable(type_name::<T>(), why)))
     }
 }
 
-/// Like [`Format::Named`], with lists of bytes in their short form. Not every type can read that.
-pub fn encode_packed(value: &impl Serialize) -> Result<Vec<u8>, Unencodable> {
-    encode_named(value, BytesMode::ForceIterables)
+fn decode_positional<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
+    super::decode(bytes).ok_or_else(|| "it was written without field names".into())
 }
 
-fn encode_named(value: &(impl Serialize + ?Sized), mode: BytesMode) -> Result<Vec<u8>, Unencodable> {
-    let mut bytes = Vec::with_capacity(256);
-    // As for people, because serde reads flattened fields and tagged enums that way.
-    let mut serializer =
-        rmp_serde::Serializer::new(&mut bytes).with_struct_map().with_human_readable().with_bytes(mode);
-    value.serialize(&mut serializer).map_err(|problem| Unencodable(Cause::Named(problem.to_string())))?;
-    if bytes == [NIL] {
-        bytes.extend(Format::Positional.encode(value)?);
+pub(super) fn decode_named<T: DeserializeOwned>(bytes: &[u8]) -> Result<Decoded<T>, String> {
+    match bytes {
+        [BY_POSITION, rest @ ..] => Ok(Decoded { value: decode_positional(rest)?, loss: None }),
+        // A value may have one name in two styles.
+        _ => message_pack::decode(bytes, &[Matching::AnyStyle, Matching::Exact]),
     }
-    Ok(bytes)
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[derive(PartialEq, Debug, Serialize, Deserialize)]
-    enum Command {
-        Stop,
-        Skip(u16),
-        Move(i8, f32),
-        Send { to: std::net::Ipv4Addr, body: Vec<u8>, note: Option<String> },
+fn warn_of_loss<T>(decoded: Decoded<T>) -> T {
+    if let Some(loss) = decoded.loss {
+        loss.warn_once(type_name::<T>());
     }
+    decoded.value
+}
 
-    #[track_caller]
-    fn assert_golden<T: Serialize + DeserializeOwned + PartialEq + std::fmt::Debug>(message: T, bytes: &[u8]) {
-        assert_eq!(Format::Named.encode(&message).unwrap(), bytes);
-        assert_eq!(Format::Named.decode(bytes), Ok(message));
+/// For the messages of `Swimring::live`, which 0.1.4 sent by position and 0.1.5 with names: by position only what names cannot
+/// carry.
+pub fn encode_either_way<T: Serialize>(value: &T, bytes_max: usize, readers: &Readers) -> Result<Vec<u8>, Unencodable> {
+    let arrives = |bytes: &Vec<u8>| bytes.len() <= bytes_max && readers.read_all_fields(type_name::<T>(), bytes);
+    let named = message_pack::encode(value)?;
+    if named.skips_fields || arrives(&named.bytes) {
+        return Ok(named.bytes);
     }
+    // If this does not arrive either, the receiver reports what is wrong with the names.
+    Ok(super::encode(&(BY_POSITION, value)).ok().filter(arrives).unwrap_or(named.bytes))
+}
 
-    #[test]
-    fn named_messages_keep_the_bytes_of_0_1_5() {
-        assert_golden(Command::Stop, b"\xa4Stop");
-        assert_golden(Command::Skip(300), b"\x81\xa4Skip\xcd\x01\x2c");
-        assert_golden(Command::Move(-1, 2.0), b"\x81\xa4Move\x92\xff\xca\x40\0\0\0");
-        assert_golden(
-            Command::Send { to: [1, 2, 3, 4].into(), body: vec![1, 200], note: None },
-            b"\x81\xa4Send\x83\xa2to\xa71.2.3.4\xa4body\x92\x01\xcc\xc8\xa4note\xc0",
-        );
-        assert_golden((), b"\xc0");
-        assert_golden(None::<u8>, b"\xc0\0");
-        assert_golden(Some(None::<u8>), b"\xc0\x01\0");
-    }
+/// The reverse of [`encode_either_way`]. In 0.1.4, the sender could have other names for its fields.
+pub fn decode_either_way<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
+    let by_position = |why| message_pack::decode(bytes, &[Matching::Position]).map_err(|_| why);
+    decode_named(bytes).or_else(by_position).map(warn_of_loss)
 }

@@ -30,6 +30,7 @@ impl CallRequest {
     ///
     /// # Errors
     /// If the value cannot be encoded.
+    #[doc(hidden)]
     pub fn with_named<T: Serialize>(
         service: impl Into<Cow<'static, str>>,
         key: impl Into<Bytes>,
@@ -45,6 +46,7 @@ impl CallResponse {
     /// # Errors
     /// Why there is no value, and whether the call may have run. If the answer has another type, [`CallError::Executed`] has the
     /// decoder's reason.
+    #[doc(hidden)]
     pub fn named_value<T: DeserializeOwned>(self) -> Result<T, CallError> {
         decode(&self.into_result()?).map_err(|why| CallError::Executed(format!("the answer does not decode: {why}")))
     }
@@ -60,13 +62,23 @@ where
     R: Serialize + Send + 'static,
     E: Display + Send + 'static,
 {
-    handler(move |request: Request| -> TypedFuture {
-        let begun = decode::<T>(&request.body).map(|value| function(request, value));
-        Box::pin(async move {
-            let begun = begun.map_err(|why| ServiceError::from(format!("the request does not decode: {why}")))?;
-            let answer = begun.await.map_err(|error| ServiceError::from(format!("{error:#}")))?;
-            encode(&answer).map_err(ServiceError::new)
-        })
+    handler(move |request: Request| answer_named(request, &function))
+}
+
+/// Runs one call of a [`named`] service.
+#[doc(hidden)]
+pub fn answer_named<Fut, T, R, E>(request: Request, function: impl FnOnce(Request, T) -> Fut) -> TypedFuture
+where
+    Fut: Future<Output = Result<R, E>> + Send + 'static,
+    T: DeserializeOwned,
+    R: Serialize,
+    E: Display,
+{
+    let begun = decode::<T>(&request.body).map(|value| function(request, value));
+    Box::pin(async move {
+        let begun = begun.map_err(|why| ServiceError::from(format!("the request does not decode: {why}")))?;
+        let answer = begun.await.map_err(|error| ServiceError::from(format!("{error:#}")))?;
+        encode(&answer).map_err(ServiceError::new)
     })
 }
 

@@ -270,10 +270,11 @@ impl<'a> Change<'a> {
         options: WriteOptions,
     ) -> Result<Decision, Failure> {
         let requests = &output.requests;
+        catching(|| requests.check_arguments(&self.functions.arguments))?;
         let timers = &mut ledger.notes.timers;
         let before = timers.len();
         timers.retain(|timer| !requests.cancelled.contains(&timer.method));
-        for NewTimer { delay, method, argument } in &requests.timers {
+        for NewTimer { delay, method, argument, .. } in &requests.timers {
             timers.push(Timer { at: self.after(*delay), set_by: self.this_write(), method, argument: Slice(argument) });
         }
         if timers.len() > TIMERS_MAX.max(before) {

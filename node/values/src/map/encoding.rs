@@ -3,7 +3,7 @@
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use swimring_runtime::typed::Unencodable;
-use swimring_runtime::typed::format::{Format, NIL, encode_packed};
+use swimring_runtime::typed::format::{Format, NIL, embed, encode_packed};
 
 use super::wire::Failure;
 
@@ -44,12 +44,23 @@ impl Encoding {
 
     /// Like [`encode`](Self::encode), for a value that is stored.
     pub(super) fn encode_value<V: Serialize + DeserializeOwned>(self, value: &V) -> Result<Vec<u8>, Failure> {
-        let bytes = self.encode(value)?;
-        if self == Self::Positional || bytes.len() < PACKED_FROM {
-            return Ok(bytes);
+        self.prepare_to_store(value, self.encode(value)?)
+    }
+
+    /// Makes sure that `V` reads what is stored. `bytes` are those of [`encode`](Self::encode).
+    pub(super) fn prepare_to_store<V: Serialize + DeserializeOwned>(
+        self,
+        value: &V,
+        bytes: Vec<u8>,
+    ) -> Result<Vec<u8>, Failure> {
+        if self == Self::Named && bytes.len() >= PACKED_FROM {
+            let packed = encode_packed(value)?;
+            if packed.len() < bytes.len() && self.decode::<V>(&packed).is_ok() {
+                return Ok(packed);
+            }
         }
-        let packed = encode_packed(value)?;
-        Ok(if packed.len() < bytes.len() && self.decode::<V>(&packed).is_ok() { packed } else { bytes })
+        self.format().check_readable::<V>(&bytes)?;
+        Ok(bytes)
     }
 
     pub(super) fn decode<T: DeserializeOwned>(self, bytes: &[u8]) -> Result<T, Failure> {
@@ -61,8 +72,7 @@ impl Encoding {
 pub(super) fn encode_failed(argument: &[u8], reason: &str) -> Vec<u8> {
     const MAP_OF_TWO: &[u8] = &[0x82];
     let text = |text: &str| Format::Named.encode(text).expect("text can be encoded");
-    let argument = if argument.starts_with(&[NIL]) { &[NIL] } else { argument };
-    [MAP_OF_TWO, &text("argument"), argument, &text("reason"), &text(reason)].concat()
+    embed(&[MAP_OF_TWO, &text("argument")].concat(), argument, &[text("reason"), text(reason)].concat())
 }
 
 #[cfg(test)]

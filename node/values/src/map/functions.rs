@@ -10,6 +10,7 @@ use futures_util::future::BoxFuture;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use swimring_membership::ordered::OrderedMap;
+use swimring_runtime::typed::format::Readers;
 
 use super::Encoding::{self, Named, Positional};
 use super::effect::{AttemptInfo, EffectLimits, shortened};
@@ -47,12 +48,26 @@ impl Output {
 
     /// `before` is the value as this build encodes it. The stored bytes differ without any change if the type has a hash map, or other
     /// fields than the build that wrote them.
-    fn of_turn<V>(turn: Turn<V>, before: &[u8], value: Vec<u8>, answer: Vec<u8>) -> Result<Self, Failure> {
-        match turn.requests {
-            Requests { failure: Some(failure), .. } => Err(failure),
-            requests => Ok(Self { has_changed: value != before, value, requests, answer, error: None }),
+    fn of_turn<V>(turn: Turn<V>, before: &[u8], after: Option<&V>, answer: Vec<u8>) -> Result<Self, Failure>
+    where
+        V: Serialize + DeserializeOwned,
+    {
+        let requests = turn.requests;
+        if let Some(failure) = requests.failure {
+            return Err(failure);
         }
+        let mut value = encode_if_any(after)?;
+        let has_changed = value != before;
+        let may_be_stored = has_changed || !requests.timers.is_empty() || !requests.effects.is_empty();
+        if let Some(after) = after.filter(|_| may_be_stored && !requests.removes) {
+            value = Named.prepare_to_store(after, value)?;
+        }
+        Ok(Self { value, has_changed, requests, answer, error: None })
     }
+}
+
+fn encode_if_any(value: Option<&impl Serialize>) -> Result<Vec<u8>, Failure> {
+    value.map_or(Ok(Vec::new()), |value| Named.encode(value))
 }
 
 /// The handler of an effect, which gets its encoded argument.
@@ -74,6 +89,8 @@ pub struct Functions {
     /// By the name of the map.
     pub(super) merges: OrderedMap<String, MergeFunction>,
     pub(super) effects: OrderedMap<&'static str, EffectHandler>,
+    /// Of methods and effects.
+    pub(super) arguments: Readers,
     /// The declared maps.
     pub(super) policies: OrderedMap<&'static str, Policy>,
     pub(crate) registered_twice: Option<String>,
@@ -146,8 +163,7 @@ impl Input<'_> {
         R: Serialize,
         E: Serialize + Debug,
     {
-        let encode = |value: &Option<V>| value.as_ref().map_or(Ok(Vec::new()), |value| Named.encode_value(value));
-        let before = encode(&value)?;
+        let before = encode_if_any(value.as_ref())?;
         let mut turn = self.turn();
         let result = function(&mut value, Named.decode(self.argument)?, &mut turn);
         let answer = Named.encode(&result)?;
@@ -157,13 +173,14 @@ impl Input<'_> {
         if value.is_none() {
             turn.remove();
         }
-        Output::of_turn(turn, &before, encode(&value)?, answer)
+        Output::of_turn(turn, &before, value.as_ref(), answer)
     }
 }
 
 /// `swimring::Builder` documents these methods.
 impl Functions {
-    fn insert_method(&mut self, name: &'static str, function: Function) {
+    fn insert_method<A: DeserializeOwned>(&mut self, name: &'static str, function: Function) {
+        self.arguments.add::<A>();
         if self.methods.insert(name, function).is_some() {
             self.registered_twice = Some(name.into());
         }
@@ -181,11 +198,11 @@ impl Functions {
         let run = move |input: Input<'_>| {
             let mut value = input.decode::<V>()?.unwrap_or_default();
             let mut turn = input.turn();
-            let before = Named.encode_value(&value)?;
+            let before = Named.encode(&value)?;
             let answer = Named.encode(&function(&mut value, Named.decode(input.argument)?, &mut turn))?;
-            Output::of_turn(turn, &before, Named.encode_value(&value)?, answer)
+            Output::of_turn(turn, &before, Some(&value), answer)
         };
-        self.insert_method(method.name(), Arc::new(run));
+        self.insert_method::<A>(method.name(), Arc::new(run));
     }
 
     pub fn add_try_method<V, A, R, E>(
@@ -204,7 +221,7 @@ impl Functions {
                 function(value.as_mut().expect("it is there"), argument, turn)
             })
         };
-        self.insert_method(method.name(), Arc::new(run));
+        self.insert_method::<A>(method.name(), Arc::new(run));
     }
 
     pub fn add_creating_method<V, A, R, E>(
@@ -218,7 +235,7 @@ impl Functions {
         E: Serialize + Debug,
     {
         let run = move |input: Input<'_>| input.run_fallible(input.decode()?, &function);
-        self.insert_method(method.name(), Arc::new(run));
+        self.insert_method::<A>(method.name(), Arc::new(run));
     }
 
     pub fn add_effect<V, A, F>(
@@ -233,6 +250,7 @@ impl Functions {
             Ok(argument) => Box::pin(handler.clone()(Attempt::new(info), argument)),
             Err(failure) => Box::pin(std::future::ready(Err(MapError::from(failure).into()))),
         });
+        self.arguments.add::<A>();
         if self.effects.insert(effect.name(), EffectHandler { limits: effect.limits, run }).is_some() {
             self.registered_twice = Some(effect.name().into());
         }
@@ -258,7 +276,7 @@ impl Functions {
                 Named.encode(&function(&input.decode()?.unwrap_or_default(), Named.decode(input.argument)?))?;
             Ok(Output::unchanged(answer))
         };
-        self.insert_method(method.name(), Arc::new(run));
+        self.insert_method::<A>(method.name(), Arc::new(run));
     }
 
     pub fn add_merge<V>(&mut self, map: &str, function: impl Fn(V, V) -> V + Send + Sync + 'static)

@@ -1,11 +1,13 @@
 //! One run of a method, and what it asks for besides the change of its value.
 
+use std::any::type_name;
 use std::marker::PhantomData;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use serde::Serialize;
 use swimring_ring::KEY_BYTES_MAX;
+use swimring_runtime::typed::format::Readers;
 
 use super::wire::Failure;
 use super::{Effect, Encoding, Failed, Key, MapOf, Method};
@@ -22,11 +24,25 @@ pub(super) struct Requests {
     pub(super) failure: Option<Failure>,
 }
 
+impl Requests {
+    /// A timer or an effect whose argument cannot be read would never run.
+    pub(super) fn check_arguments(&self, readers: &Readers) -> Result<(), Failure> {
+        for timer in &self.timers {
+            readers.check(timer.argument_type, &timer.argument)?;
+        }
+        for effect in &self.effects {
+            readers.check(effect.argument_type, &effect.argument)?;
+        }
+        Ok(())
+    }
+}
+
 #[derive(PartialEq, Debug)]
 pub(super) struct NewTimer {
     pub(super) delay: Duration,
     pub(super) method: &'static str,
     pub(super) argument: Vec<u8>,
+    argument_type: &'static str,
 }
 
 #[derive(PartialEq, Debug)]
@@ -34,6 +50,7 @@ pub(super) struct NewEffect {
     /// The name of the effect, or of the message's method.
     pub(super) name: &'static str,
     pub(super) argument: Vec<u8>,
+    argument_type: &'static str,
     /// `None`: it is no message.
     pub(super) receiver: Option<Receiver>,
     pub(super) on_failure: Option<&'static str>,
@@ -87,7 +104,7 @@ impl<V> Turn<V> {
     /// value, and do not extend its expiry.
     pub fn later<A: Serialize, R>(&mut self, delay: Duration, method: Method<V, A, R>, argument: A) {
         let argument = self.encode(&argument);
-        self.requests.timers.push(NewTimer { delay, method: method.name(), argument });
+        self.requests.timers.push(NewTimer { delay, method: method.name(), argument, argument_type: type_name::<A>() });
     }
 
     /// Like [`later`](Self::later), for a [time of day](Self::time_of_day). One that has passed means at once. The timer does not follow
@@ -133,7 +150,13 @@ impl<V> Turn<V> {
         receiver: Option<Receiver>,
     ) -> Queued<'_, V, A> {
         let argument = self.encode(argument);
-        self.requests.effects.push(NewEffect { name, argument, receiver, on_failure: None });
+        self.requests.effects.push(NewEffect {
+            name,
+            argument,
+            argument_type: type_name::<A>(),
+            receiver,
+            on_failure: None,
+        });
         Queued { effect: self.requests.effects.last_mut().expect("it was just added"), types: PhantomData }
     }
 
