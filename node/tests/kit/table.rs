@@ -22,11 +22,7 @@ struct KnownFault {
 }
 
 const KNOWN_FAULTS: &[KnownFault] = &[
-    KnownFault { row: "actor", event: Event::FullStore, symptom: "an alarm does not ring in time" },
-    KnownFault { row: "actor", event: Event::Eviction, symptom: "an alarm does not ring in time" },
     KnownFault { row: "actor", event: Event::Burst, symptom: "MailboxFull" },
-    KnownFault { row: "map", event: Event::FullStore, symptom: "a timer does not run once and in time" },
-    KnownFault { row: "map", event: Event::Eviction, symptom: "a timer does not run once and in time" },
 ];
 
 fn run_column(event: Event, mode: Mode, seed: u64) {

@@ -184,8 +184,9 @@ impl Owner {
             }
         })?;
         change.stored = change.stored.map(|stored| stored.with_bytes(&bytes));
-        if let Some(Write { content, options, .. }) = change.overdue_timer(request.received) {
-            let run_timer = |replica: &mut Replica, now| keys.set(replica, now, content, options, Basis::EarlierValue);
+        if let Some(new) = change.overdue_timer(request.received) {
+            let run_timer =
+                |replica: &mut Replica, now| store(replica, now, keys, new, Basis::EarlierValue, Some(Reserve::Whole));
             let (written, _) = self.store.write(request, &keys.both, &versions, run_timer)?;
             if written.is_ok() {
                 return Err(Retry::Changed);
@@ -215,21 +216,31 @@ fn write(
     }
     let reserve = match operation.action {
         Action::Effect(EffectStep::Deliver(_)) => Some(Reserve::Half),
-        Action::Effect(_) => Some(Reserve::Whole),
+        Action::Effect(_) | Action::RunTimer => Some(Reserve::Whole),
         _ => None,
     };
     let basis = if new.is_attempt { Basis::Attempt } else { operation.action.basis() };
-    let written = match (new.content, reserve) {
-        (Some(content), Some(reserve)) => {
-            replica.write_in_reserve(now, keys.key_hash, content, new.options, basis, reserve)
-        }
-        (content, _) => keys.set(replica, now, content, new.options, basis),
-    };
-    match written {
+    match store(replica, now, keys, new, basis, reserve) {
         Ok(version) => {
             Served { reply: Ok(reply.unwrap_or_else(|| encode(&Reply::Stored(version)))), has_written: true }
         }
         Err(entries::Full) => Served::unchanged(encode(&Reply::Full)),
+    }
+}
+
+fn store(
+    replica: &mut Replica,
+    now: Instant,
+    keys: &StoredKeys,
+    new: Write,
+    basis: Basis,
+    reserve: Option<Reserve>,
+) -> Result<u64, entries::Full> {
+    match (new.content, reserve) {
+        (Some(content), Some(reserve)) => {
+            replica.write_in_reserve(now, keys.key_hash, content, new.options, basis, reserve)
+        }
+        (content, _) => keys.set(replica, now, content, new.options, basis),
     }
 }
 

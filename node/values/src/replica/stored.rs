@@ -24,6 +24,7 @@ use self::view::ClusterView;
 use self::wakeups::Wakeups;
 
 pub(crate) mod agenda;
+pub mod alarm;
 pub(crate) mod arcs;
 pub mod cells;
 pub(super) mod clock;

@@ -6,7 +6,7 @@ use swimring_membership::Instant;
 use swimring_ring::KeyHash;
 
 use super::mode::Mode;
-use super::stored::agenda::outbox_of;
+use super::stored::agenda::has_obligations;
 use super::stored::collection::{self, Collection, ELEMENT_BYTES, Kind};
 use super::stored::counter::KEYS_WITH_KINDS;
 use super::stored::entries::{
@@ -24,7 +24,7 @@ const TOMBSTONE_BYTES: usize = 130;
 pub(crate) enum Reserve {
     /// By half, if nothing can be evicted. For deliveries, which free their senders.
     Half,
-    /// By as much again. For the steps of effects, which have to continue after deliveries have used their part.
+    /// By as much again. For timers and the steps of effects, which have to continue after deliveries have used their part.
     Whole,
 }
 
@@ -125,7 +125,7 @@ impl<W> Replica<W> {
             Reserve::Half => {
                 self.make_room(now, key_hash, growth).is_ok() || self.stored.entries.fits_with_half_reserve(growth)
             }
-            Reserve::Whole => self.stored.entries.fits(growth, 2),
+            Reserve::Whole => self.stored.entries.fits(growth, 2) || self.make_room(now, key_hash, growth).is_ok(),
         });
         if !fits {
             return Err(Full);
@@ -358,7 +358,7 @@ impl<W> Replica<W> {
             let is_own = |entry: &Entry| {
                 let is_copy = self.stored.access(entry.place()) != Access::Served;
                 let is_served = entry.place() != key_hash && !is_copy;
-                let is_held = outbox_of(entry).holds_entity();
+                let is_held = has_obligations(entry);
                 has_held_values.set(has_held_values.get() || is_served && is_held);
                 has_evictable_copies.set(has_evictable_copies.get() || is_copy && !is_held);
                 is_served && !is_held
@@ -368,7 +368,7 @@ impl<W> Replica<W> {
             self.stored.evictions.cursor = cursor;
             let victim = match victim {
                 Victim::Found(victim) => victim,
-                // The effects of those values need the reserve. If copies fill the store, they keep its second half.
+                // The timers and effects of those values need the reserve. If copies fill the store, they keep its second half.
                 Victim::OfOthers if has_held_values.get() => {
                     let may_borrow = has_evictable_copies.get() && self.stored.entries.fits_with_half_reserve(growth);
                     return if may_borrow { Ok(()) } else { Err(Full) };

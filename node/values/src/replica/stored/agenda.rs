@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use swimring_membership::Instant;
 
-use super::entity::Entity;
+use super::entity::{Entity, split_key};
 use super::entries::Entry;
 use super::outbox::{EffectNumber, NEVER, Outbox, SECOND, Stage, StoredEffect, Task};
-use super::{Access, Stored};
+use super::{Access, Stored, alarm};
 
 /// The job that closes the receipts of an entity has this number, which no effect has.
 const RECEIPTS: EffectNumber = EffectNumber { time: 0, index: 0 };
@@ -31,6 +31,15 @@ pub(crate) enum JobKind {
 pub(crate) struct QueueName {
     pub(crate) kind: JobKind,
     pub(crate) effect: String,
+    /// All alarms are one effect, but those of each kind of actor have a queue.
+    map_of_alarms: Option<String>,
+}
+
+impl QueueName {
+    fn new(kind: JobKind, effect: &str, entry: &Entry) -> Self {
+        let key_of_alarm = split_key(entry.content().key()).filter(|_| effect == alarm::EFFECT);
+        Self { kind, effect: effect.into(), map_of_alarms: key_of_alarm.map(|(map, _)| map.into()) }
+    }
 }
 
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -175,6 +184,11 @@ pub(crate) fn outbox_of(entry: &Entry) -> Outbox<'_> {
     Outbox::take_from(&mut Entity::of(entry.content().value()).notes().timers)
 }
 
+/// Whether an entry has a timer, an effect or an open receipt, which its eviction would lose.
+pub(crate) fn has_obligations(entry: &Entry) -> bool {
+    entry.due().is_some_and(|due| due != NEVER || outbox_of(entry).holds_entity())
+}
+
 impl<W> Stored<W> {
     /// Compares the jobs of a group with its entries. `with_timers`: the keys that may have an outbox.
     pub(crate) fn plan_group(&mut self, now: Instant, group: u16, with_timers: impl Iterator<Item = u64>) {
@@ -193,7 +207,8 @@ impl<W> Stored<W> {
     }
 
     fn plan_jobs(&mut self, now: Instant, group: u16, key: u64) {
-        let plans = self.served(now, group, key).map(|entry| self.plans_for(&outbox_of(entry))).unwrap_or_default();
+        let plans =
+            self.served(now, group, key).map(|entry| self.plans_for(entry, &outbox_of(entry))).unwrap_or_default();
         let held = self.agenda.plans.range(JobId::all_of(group, key..=key)).map(|(id, _)| *id);
         let ended: Vec<JobId> = held.filter(|id| !plans.contains_key(&id.number)).collect();
         for id in ended {
@@ -218,7 +233,7 @@ impl<W> Stored<W> {
         (entry.is_live(now) && self.access(entry.place()) == Access::Served).then_some(entry)
     }
 
-    fn plans_for(&self, outbox: &Outbox<'_>) -> BTreeMap<EffectNumber, Plan> {
+    fn plans_for(&self, entry: &Entry, outbox: &Outbox<'_>) -> BTreeMap<EffectNumber, Plan> {
         let mut plans = BTreeMap::new();
         let mut names = BTreeMap::new();
         let mut receivers = BTreeSet::new();
@@ -231,13 +246,12 @@ impl<W> Stored<W> {
                 (_, Some(_)) => Health::Failing(effect.since),
                 (_, None) => Health::Healthy,
             };
-            let queue = names
-                .entry((kind, effect.name))
-                .or_insert_with(|| Arc::new(QueueName { kind, effect: effect.name.into() }));
+            let queue =
+                names.entry((kind, effect.name)).or_insert_with(|| Arc::new(QueueName::new(kind, effect.name, entry)));
             plans.insert(effect.number, Plan { queue: Arc::clone(queue), due, health });
         }
         if let Some(due) = outbox.receipts_due() {
-            let queue = Arc::new(QueueName { kind: JobKind::Receipts, effect: String::new() });
+            let queue = Arc::new(QueueName::new(JobKind::Receipts, "", entry));
             plans.insert(RECEIPTS, Plan { queue, due, health: Health::Healthy });
         }
         plans
@@ -276,7 +290,7 @@ impl<W> Stored<W> {
     fn job_if_due(&self, now: Instant, id: JobId) -> Option<Job> {
         let entry = self.served(now, id.group, id.key)?;
         let outbox = outbox_of(entry);
-        let plan = self.plans_for(&outbox).remove(&id.number)?;
+        let plan = self.plans_for(entry, &outbox).remove(&id.number)?;
         let is_due = plan.due <= self.time(now) && plan.queue == self.agenda.plans[&id].queue;
         is_due.then(|| Job {
             id,
