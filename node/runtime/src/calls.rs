@@ -288,6 +288,7 @@ impl Calls {
                 let _ends_duplex = options.duplex.map(EndOnDrop);
                 return self.explained(refused(Why::NoOwner));
             }
+            trace::capture(&mut options.payload.context);
             if service::is_deep() {
                 return self.call_in_task(options).await;
             }

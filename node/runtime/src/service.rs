@@ -21,6 +21,8 @@ pub use self::handler_error::HandlerError;
 pub(crate) use self::handler_error::{HandlerResult, if_run};
 pub(crate) use self::starting::{Begun, Handle, Handles, Remaining, drop_catching, end, is_deep, ready, run};
 use crate::bodies::Duplex;
+use crate::telemetry::meter::Meter;
+use crate::transport::system::Clock;
 
 mod handler_error;
 mod starting;
@@ -163,6 +165,9 @@ pub struct Entry {
     /// Whether the service also runs calls at members that do not own the key.
     everywhere: bool,
     counting: Counting,
+    is_metered: bool,
+    /// [`Services::new`] fills it in.
+    meter: Option<Meter>,
     /// Until when the calls of a quick service get their own tasks, because some were slow. In nanoseconds of the
     /// node's clock.
     slow_until: AtomicU64,
@@ -186,7 +191,15 @@ impl Entry {
     {
         let make_handle = Box::new(move || starting::handle(service.clone()));
         let counting = Counting::Named(Arc::default());
-        Self { make_handle, quick: false, everywhere: false, counting, slow_until: AtomicU64::new(0) }
+        Self {
+            make_handle,
+            quick: false,
+            everywhere: false,
+            counting,
+            is_metered: false,
+            meter: None,
+            slow_until: AtomicU64::new(0),
+        }
     }
 
     /// The same for a function of Swimring itself, which may end with any [`HandlerError`].
@@ -200,6 +213,11 @@ impl Entry {
     /// Allows the tasks that read calls to begin them in place.
     pub fn quick(self) -> Self {
         Self { quick: true, ..self }
+    }
+
+    /// Reports the rate, the errors and the latency of its calls.
+    pub fn metered(self) -> Self {
+        Self { is_metered: true, ..self }
     }
 
     /// Also allows calls at members that do not own the key.
@@ -252,13 +270,20 @@ impl Entry {
 }
 
 impl Services {
-    pub(crate) fn new(mut services: OrderedMap<Arc<str>, Entry>) -> Self {
+    pub(crate) fn new(mut services: OrderedMap<Arc<str>, Entry>, clock: &Clock) -> Self {
         for (name, entry) in &mut services {
+            entry.meter = entry.is_metered.then(|| Meter::of_service(name, clock));
             if let Counting::Named(label) = &mut entry.counting {
                 *label = Arc::clone(name);
             }
         }
         Self(Arc::new(services.into_iter().map(|(name, entry)| (name, Arc::new(entry))).collect()))
+    }
+
+    pub(crate) fn update_metrics(&self) {
+        for meter in self.0.values().filter_map(|entry| entry.meter.as_ref()) {
+            meter.report_batches();
+        }
     }
 
     /// Returns the service `name`, if it accepts calls with this scope.
@@ -279,7 +304,7 @@ where
     Handler(function)
 }
 
-/// The service that [`handler`] makes.
+/// The service that `handler` makes.
 #[derive(Clone, Debug)]
 pub struct Handler<F>(F);
 

@@ -6,6 +6,8 @@ pub mod event_log;
 pub mod journal;
 pub mod labels;
 pub mod log_dedup;
+#[doc(hidden)]
+pub mod meter;
 pub mod metrics;
 pub mod trace;
 pub mod write_timer;

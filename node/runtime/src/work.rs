@@ -18,6 +18,7 @@ use self::keys::KeyOwner;
 use self::shards::ShardDirectory;
 use crate::lock::Lock;
 use crate::service::{Entry, Request, ServiceError, handler};
+use crate::typed::format::Readers;
 
 mod assignment;
 mod driver;
@@ -71,7 +72,7 @@ pub enum InvalidWork {
     /// The node offers work or a job with this name already.
     #[error("this node offers {0:?} already: each kind of work and each job needs a name of its own")]
     Taken(String),
-    /// A setting of a `Live` is out of range.
+    /// A setting of an `Actor` is out of range.
     #[error("the tasks of {0:?} need {1}")]
     Live(String, String),
     /// The node has reached its limit.
@@ -138,6 +139,8 @@ impl Offer {
 /// The handle to the task that drives the work of a node.
 #[derive(Clone)]
 pub struct Work {
+    /// Of the actors that this node runs.
+    pub command_readers: Readers,
     /// Unbounded, because each sender waits for its result, or sends once for each shard.
     inbox: mpsc::UnboundedSender<Input>,
     /// Cancelled when the node begins to leave. It withdraws all offers.
@@ -157,11 +160,12 @@ pub struct Work {
 }
 
 impl Work {
-    pub(crate) fn new() -> (Self, mpsc::UnboundedReceiver<Input>) {
+    pub(crate) fn new(command_readers: Readers) -> (Self, mpsc::UnboundedReceiver<Input>) {
         let (inbox, inputs) = mpsc::unbounded_channel();
         let token = CancellationToken::new;
         (
             Self {
+                command_readers,
                 inbox,
                 leaving: token(),
                 cut_off: token(),

@@ -339,8 +339,10 @@ const CALL_SECONDS_BUCKETS: [f64; 13] =
 
 /// Installs the metrics recorder, and returns a function that renders the metrics.
 fn install_metrics(dropped: ErrorCounter) -> anyhow::Result<Arc<Render>> {
-    let times = Matcher::Full(metrics::CALL_SECONDS.into());
-    let builder = PrometheusBuilder::new().set_buckets_for_metric(times, &CALL_SECONDS_BUCKETS)?;
+    let mut builder = PrometheusBuilder::new();
+    for times in [metrics::CALL_SECONDS, metrics::SERVICE_SECONDS] {
+        builder = builder.set_buckets_for_metric(Matcher::Full(times.into()), &CALL_SECONDS_BUCKETS)?;
+    }
     let handle = builder.install_recorder()?;
     let upkeep = handle.clone();
     spawn(async move {

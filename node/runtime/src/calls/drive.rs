@@ -185,7 +185,7 @@ impl<'a> Driver<'a> {
         self.has_begun = true;
         tokio::select! {
             biased;
-            result = service::run(service, request) => self.note_result(result),
+            result = service::run(entry, service, request) => self.note_result(result),
             () = calls.clock.wait_until(deadline) => self.call.timeout(calls.clock.now().max(deadline)),
         }
     }

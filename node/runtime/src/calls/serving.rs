@@ -198,9 +198,9 @@ fn admit(
     if let Some(body) = body.received() {
         calls.count_served(entry, ServedCall { scope, key: header.key.0, body });
     }
-    let span = trace::of_owner(header.service, header.context.0);
     let key = Bytes::copy_from_slice(header.key.0);
-    let context = Bytes::copy_from_slice(header.context.0);
+    let mut context = Bytes::copy_from_slice(header.context.0);
+    let span = trace::of_owner(header.service, &mut context);
     let seq = header.seq;
     let parts = CallParts { key, hash, scope, context };
     let latest = header.latest();
@@ -285,25 +285,31 @@ async fn run(call: Admitted, body: Body) {
     if sabotage::calls_run_twice()
         && let Ok(again) = service::ready(&entry).await
     {
-        let _ = service::run(again, request.clone()).await;
+        let _ = service::run(&entry, again, request.clone()).await;
     }
     if let Some(exchange) = exchange {
-        return Box::pin(run_duplex(slot, *exchange, service, request)).await;
+        return Box::pin(run_duplex(slot, *exchange, &entry, service, request)).await;
     }
     let result = match service {
-        Ok(service) => service::run(service, request).await,
+        Ok(service) => service::run(&entry, service, request).await,
         Err(error) => Err(error),
     };
     finish(slot, fence, result).await;
 }
 
 /// Runs a duplex call. `service` is ready, or the error that it returned instead.
-async fn run_duplex(slot: CallSlot, mut exchange: Exchange, service: Result<Handle, HandlerError>, request: Request) {
+async fn run_duplex(
+    slot: CallSlot,
+    mut exchange: Exchange,
+    entry: &Entry,
+    service: Result<Handle, HandlerError>,
+    request: Request,
+) {
     let seq = slot.permit().seq();
     let fence = request.fence;
     let bytes_max = slot.calls.body_bytes_max;
     let run = async |duplex| match service {
-        Ok(service) => service::run(service, Request { duplex, ..request }).await,
+        Ok(service) => service::run(entry, service, Request { duplex, ..request }).await,
         Err(error) => Err(error),
     };
     let Some(result) = exchange.run(seq, run).await else { return };

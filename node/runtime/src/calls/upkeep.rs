@@ -73,6 +73,7 @@ fn is_peer_translated(calls: &Calls, link: &PeerLink, advertised: Option<SocketA
 fn update_metrics(calls: &Calls, reported: &mut ReportedTotals) {
     metrics::observe_success(reported, calls.succeeded());
     metrics::observe_hops(reported, calls.hops());
+    calls.services.update_metrics();
 
     let view = calls.view();
     let owns_keys = view.member(view.me().node).is_some_and(Member::serves);

@@ -45,7 +45,8 @@ impl CallRequest {
         self
     }
 
-    /// Metadata for the handler, such as a trace context. Swimring does not read it. Default: empty. At most
+    /// Metadata for the handler, such as a trace context. Default: empty, or with the feature `traces` the current
+    /// `traceparent`. At most
     /// [`CONTEXT_BYTES_MAX`](swimring_forwarder::wire::CONTEXT_BYTES_MAX) (1,024) bytes.
     #[must_use]
     pub fn context(mut self, context: impl Into<Bytes>) -> Self {

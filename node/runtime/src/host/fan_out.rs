@@ -11,6 +11,7 @@ use tokio::task::JoinSet;
 
 use super::{CallRequest, Host};
 use crate::calls::{CallOptions, CallResponse};
+use crate::telemetry::trace;
 
 /// The most owners of a key that one `Swimring::call_owners` addresses.
 pub const OWNERS_MAX: u8 = 16;
@@ -71,7 +72,9 @@ impl Host {
         self.each(requests.into_iter().map(|request| request.options)).await
     }
 
-    pub async fn call_owners(&self, request: CallRequest, count: u8, quorum: usize) -> Gathered {
+    pub async fn call_owners(&self, mut request: CallRequest, count: u8, quorum: usize) -> Gathered {
+        // The calls run in tasks of their own.
+        trace::capture(&mut request.options.payload.context);
         let count = count.min(OWNERS_MAX);
         let view = self.view();
         let payload = &request.options.payload;

@@ -41,6 +41,7 @@ use crate::transport::identity_source::{Credentials, IdentitySource, name_of_hos
 use crate::transport::relay::Relay;
 use crate::transport::system::{Clock, OperatingSystem, Socket, System};
 use crate::transport::tls::{IdleTimeouts, Tls};
+use crate::typed::format::Readers;
 use crate::work::{self, Work};
 
 /// What `swimring::Builder` collects. Its methods document the fields.
@@ -77,6 +78,7 @@ pub struct HostSettings {
     pub majority: Option<usize>,
     pub ends_linearizability: bool,
     pub has_key_tasks: bool,
+    pub command_readers: Readers,
     /// For keys or for shards.
     pub has_actors: bool,
     pub expected: usize,
@@ -141,6 +143,7 @@ impl HostSettings {
             majority: None,
             ends_linearizability: false,
             has_key_tasks: false,
+            command_readers: Readers::default(),
             has_actors: false,
             expected: 1,
             fence_above: 0,
@@ -325,7 +328,7 @@ impl Prepared {
     pub fn start<T>(mut self, before_joining: impl FnOnce(Host) -> T) -> Result<T, StartError> {
         let answering = report::Answering::default();
         self.add_service(report::SERVICE, report::service(answering.clone()));
-        let (work, work_inputs) = Work::new();
+        let (work, work_inputs) = Work::new(self.settings.command_readers.clone());
         self.add_service(swimring_proto::work::SERVICE, work.service());
         self.add_service(report::LOAD_SERVICE, report::load_service(answering.clone()));
         work.jobs.merge(self.state.jobs());
@@ -453,6 +456,7 @@ impl Prepared {
         let peers = Peers::new(Class::Calls, peer, me.life, PeersConfig::calls(), rng.fork(1));
         let calls = Calls::start(CallsStart {
             me,
+            services: Services::new(settings.services, &clock),
             clock,
             log: settings.log,
             routing: Routing::new(hasher, &gossip),
@@ -461,7 +465,6 @@ impl Prepared {
             control: gossip.inbox.clone(),
             to_dial,
             published: gossip.published.clone(),
-            services: Services::new(settings.services),
             long_streams: LongStreams::new(settings.stream_services, gossip.published.clone()),
             connections: Connections::new(port, fingerprint, peers),
             admission: Admission::new(me, settings.limits),

@@ -8,9 +8,12 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
 
 use bytes::Bytes;
+use swimring_membership::Instant;
 use tower::Service;
 
 use super::{Entry, HandlerError, HandlerResult, Request};
+use crate::telemetry::meter::{Ending, Successes};
+use crate::telemetry::trace::Parent;
 
 /// The rest of a call that has to wait.
 pub(crate) type Remaining = Pin<Box<dyn Future<Output = HandlerResult> + Send>>;
@@ -108,26 +111,46 @@ pub(crate) enum Begun {
 
 /// The handles of one reading task, or of one caller thread.
 #[derive(Default)]
-pub(crate) struct Handles(Vec<(Arc<Entry>, Handle)>);
+pub(crate) struct Handles(Vec<CachedHandle>);
+
+/// What begins the calls of one service.
+struct CachedHandle {
+    entry: Arc<Entry>,
+    handle: Option<Handle>,
+    successes: Option<Arc<Successes>>,
+}
 
 impl Handles {
     /// Begins a call, and runs it as far as it gets without waiting. A handler that panics has run, and its call fails.
     pub(crate) fn begin(&mut self, entry: &Arc<Entry>, request: &mut Option<Request>) -> Begun {
-        let index = self.0.iter().position(|(of, _)| Arc::ptr_eq(of, entry));
-        // Inside `nested`, because a service may panic when it is cloned.
-        let begun = nested(|| {
-            let index = index.unwrap_or_else(|| {
-                self.0.push((Arc::clone(entry), (entry.make_handle)()));
-                self.0.len() - 1
-            });
-            self.0[index].1.begin_if_ready(request)
+        let cached = self.of(entry);
+        let &Request { received, ref context, .. } = request.as_ref().expect("a call begins only once");
+        let begun = match Parent::of(context) {
+            None => cached.begin(request),
+            Some(parent) => cached.begin_in_trace(parent, request),
+        };
+        cached.measure(received, begun)
+    }
+
+    #[inline]
+    fn of(&mut self, entry: &Arc<Entry>) -> &mut CachedHandle {
+        let index = self.0.iter().position(|cached| Arc::ptr_eq(&cached.entry, entry)).unwrap_or_else(|| {
+            let successes = entry.meter.as_ref().map(|meter| meter.add_batch());
+            self.0.push(CachedHandle { entry: Arc::clone(entry), handle: None, successes });
+            self.0.len() - 1
         });
+        &mut self.0[index]
+    }
+}
+
+impl CachedHandle {
+    #[inline(always)]
+    fn begin(&mut self, request: &mut Option<Request>) -> Begun {
+        // Inside `nested`, because a service may panic when it is cloned.
+        let begun = nested(|| self.handle.get_or_insert_with(&self.entry.make_handle).begin_if_ready(request));
         // A handle that is not ready may have a place in the queue of a layer.
-        if !matches!(begun, Ok(Ok(Begun::Done(_) | Begun::Waiting(_))))
-            && let Some(index) = self.0.iter().position(|(of, _)| Arc::ptr_eq(of, entry))
-        {
-            let (_, handle) = self.0.swap_remove(index);
-            drop_catching(handle);
+        if !matches!(begun, Ok(Ok(Begun::Done(_) | Begun::Waiting(_)))) {
+            drop_catching(self.handle.take());
         }
         match begun {
             Ok(Ok(begun)) => begun,
@@ -135,15 +158,55 @@ impl Handles {
             Err(_) => Begun::Done(Err(PANICKED)),
         }
     }
+
+    #[cold]
+    fn begin_in_trace(&mut self, parent: Parent, request: &mut Option<Request>) -> Begun {
+        match parent.enter(|| self.begin(request)) {
+            Begun::Waiting(mut rest) => {
+                Begun::Waiting(Box::pin(poll_fn(move |context| parent.enter(|| rest.as_mut().poll(context)))))
+            }
+            other => other,
+        }
+    }
+
+    #[inline(always)]
+    fn measure(&self, began: Instant, begun: Begun) -> Begun {
+        let (Some(meter), Some(successes)) = (&self.entry.meter, &self.successes) else { return begun };
+        match begun {
+            Begun::Done(Ok(_)) => meter.count_in(successes, began),
+            Begun::Done(ref failure) => meter.begin(began).end(ending_of(failure)),
+            Begun::Waiting(rest) => {
+                let entry = Arc::clone(&self.entry);
+                return Begun::Waiting(Box::pin(async move { end_measured(&entry, began, rest).await }));
+            }
+            Begun::NotReady => {}
+        }
+        begun
+    }
 }
 
 /// The handles are dropped with their connection or node.
-impl Drop for Handles {
+impl Drop for CachedHandle {
     fn drop(&mut self) {
-        for (_, handle) in self.0.drain(..) {
-            drop_catching(handle);
-        }
+        drop_catching(self.handle.take());
     }
+}
+
+fn ending_of(result: &HandlerResult) -> Option<Ending> {
+    match result {
+        Ok(_) => Some(Ending::Ok),
+        Err(HandlerError::NotOwner) => None,
+        Err(_) => Some(Ending::Error),
+    }
+}
+
+async fn end_measured(entry: &Entry, began: Instant, call: impl Future<Output = HandlerResult>) -> HandlerResult {
+    let measurement = entry.meter.as_ref().map(|meter| meter.begin(began));
+    let result = end(call).await;
+    if let Some(measurement) = measurement {
+        measurement.end(ending_of(&result));
+    }
+    result
 }
 
 /// Drops a handle or a future. The application's layers may panic then, which must not end the current task.
@@ -184,10 +247,12 @@ pub(crate) async fn ready(entry: &Entry) -> Result<Handle, HandlerError> {
 }
 
 /// Begins one call with a handle that is [`ready()`], and runs it to its end.
-pub(crate) async fn run(handle: Handle, request: Request) -> HandlerResult {
+pub(crate) async fn run(entry: &Entry, handle: Handle, request: Request) -> HandlerResult {
+    let began = request.received;
+    let parent = Parent::of(&request.context);
     let mut call = Some((handle, request));
     // The handle and the future are dropped in here, because a layer may panic then.
-    end(async {
+    let mut running = std::pin::pin!(async {
         let begun = poll_fn(|context| {
             let (mut handle, request) = call.take().expect("it is polled once");
             Poll::Ready(handle.begin(&mut Some(request), context))
@@ -201,8 +266,12 @@ pub(crate) async fn run(handle: Handle, request: Request) -> HandlerResult {
                 remaining.await
             }
         }
-    })
-    .await
+    });
+    let in_trace = poll_fn(|context| match &parent {
+        Some(parent) => parent.enter(|| running.as_mut().poll(context)),
+        None => running.as_mut().poll(context),
+    });
+    end_measured(entry, began, in_trace).await
 }
 
 /// Runs a call that has begun to its end.

@@ -161,6 +161,14 @@ table! {
     DROPPED: Counter = "swimring_frames_dropped_total" by (reason);
     /// HTTP requests refused before a call was made.
     HTTP_REFUSED: Counter = "swimring_http_refused_total" by (reason);
+    /// Calls that a service has handled on this node, local ones included: `ok`, `error`, or `cancelled` by the caller or its deadline.
+    SERVICE_CALLS: Counter = "swimring_service_calls_total" by (service, outcome);
+    /// Seconds in the handler of a service, for at most one call in each millisecond.
+    SERVICE_SECONDS: Histogram = "swimring_service_seconds" by (service) in Seconds;
+    /// Commands for the actors on this node: `ok`, `error`, `cancelled`, `refused` by the actor, or not run because it is `overloaded`.
+    ACTOR_COMMANDS: Counter = "swimring_actor_commands_total" by (actor, outcome);
+    /// Seconds from the arrival of a command to its reply, for at most one command in each millisecond.
+    ACTOR_SECONDS: Histogram = "swimring_actor_seconds" by (actor) in Seconds;
     /// Seconds from the call of a method to its answer, at the caller.
     METHOD_SECONDS: Histogram = "swimring_method_seconds" by (method) in Seconds;
     /// Effects and messages of the values that this node owns: `waiting`, `failing`, or `failed` permanently.
