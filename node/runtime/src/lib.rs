@@ -43,6 +43,9 @@ pub mod options;
 mod ordered_mutex;
 #[cfg(unix)]
 pub mod publisher;
+#[doc(hidden)]
+#[cfg(all(unix, feature = "responses"))]
+pub mod responses;
 #[cfg(unix)]
 pub mod sabotage;
 #[cfg(unix)]

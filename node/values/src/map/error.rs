@@ -4,7 +4,7 @@ use swimring_runtime::typed::CallError;
 
 use super::wire::{Failure, Reply};
 
-/// Why an operation on a map has no result.
+/// Why an operation on a map has no result. With the feature `router` or `admin`, it is also a response of axum.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum MapError {
@@ -50,7 +50,7 @@ pub enum MapError {
     /// The operation needs all members to be upgraded, and the member with this name is not. Nothing has changed.
     #[error("the member {0} runs an earlier release, which lacks this operation: upgrade all members first")]
     EarlierRelease(String),
-    /// The value may be at members that are dead or cut off, and the map [refuses](super::Map::refusing_in_gaps) to take it for absent.
+    /// The value may be at members that are dead or cut off, and the map [refuses](super::MapOf::guessing) to take it for absent.
     /// Nothing has changed.
     #[error("the value may be at members that are dead or cut off")]
     MayBeMissing,
@@ -105,5 +105,27 @@ pub(super) fn refusal(reply: Reply<'_>) -> MapError {
         Reply::Failed(failure) => failure.into(),
         // The owner runs another release, and has understood something else.
         _ => MapError::Call(CallError::Undecodable),
+    }
+}
+
+#[cfg(feature = "responses")]
+mod response {
+    use swimring_runtime::responses::{IntoResponse, Problem, Response};
+
+    impl IntoResponse for super::MapError {
+        fn into_response(self) -> Response {
+            let problem = match &self {
+                Self::Call(error) => Problem::of_call(error),
+                Self::AnswerLost => Problem::NoAnswer,
+                Self::Full => Problem::Full,
+                Self::OtherVersion => Problem::Conflict,
+                Self::NoValue => Problem::NoValue,
+                Self::Busy | Self::TooManyTimers | Self::TooManyEffects => Problem::Busy,
+                Self::TooFewCopies | Self::MayBeMissing | Self::EarlierRelease(_) => Problem::Unavailable,
+                Self::UnknownFunction(_) | Self::UnknownMethod(_) | Self::UnknownEffect(_) => Problem::UnknownCommand,
+                Self::Unencodable(_) | Self::OtherType(_) | Self::Panicked | Self::NotReadOnly => Problem::Mistake,
+            };
+            problem.respond(self)
+        }
     }
 }
