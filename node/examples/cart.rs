@@ -10,27 +10,29 @@ use std::error::Error;
 use std::path::Path;
 use std::time::Duration;
 
-use swimring::{Builder, Name, Swimring, certs};
+use swimring::cluster::Name;
+use swimring::{Builder, Swimring, certs};
 
 /// The shop as it runs today.
 mod first {
-    use swimring::{Builder, Method};
+    use swimring::{Builder, MapOf, Method};
 
     #[derive(Default, serde::Serialize, serde::Deserialize)]
     pub(crate) struct Cart {
         items: Vec<String>,
     }
 
+    pub(crate) const CARTS: MapOf<str, Cart> = MapOf::new("carts");
     pub(crate) const ADD: Method<Cart, String, ()> = Method::new("cart.add");
 
     pub(crate) fn shop(builder: Builder) -> Builder {
-        builder.method(ADD, |cart, item, _| cart.items.push(item))
+        builder.map(CARTS).method(ADD, |cart, item, _| cart.items.push(item))
     }
 }
 
 /// The next build has a discount.
 mod second {
-    use swimring::{Builder, Method};
+    use swimring::{Builder, MapOf, Method};
 
     #[derive(Debug, Default, serde::Serialize, serde::Deserialize)]
     pub(crate) struct Cart {
@@ -40,11 +42,13 @@ mod second {
         pub(crate) items: Vec<String>,
     }
 
+    pub(crate) const CARTS: MapOf<str, Cart> = MapOf::new("carts");
     const ADD: Method<Cart, String, ()> = Method::new("cart.add");
     pub(crate) const DISCOUNT: Method<Cart, u8, ()> = Method::new("cart.discount");
 
     pub(crate) fn shop(builder: Builder) -> Builder {
         builder
+            .map(CARTS)
             .method(ADD, |cart, item, _| cart.items.push(item))
             .method(DISCOUNT, |cart, percent, _| cart.discount_percent = percent)
     }
@@ -55,7 +59,7 @@ async fn start(
     build: fn(Builder) -> Builder,
     others: &[Swimring],
 ) -> Result<Swimring, Box<dyn Error>> {
-    let mut builder = build(Swimring::builder(identity)).listen("127.0.0.1:0".parse()?);
+    let mut builder = build(Builder::new(identity)).listen("127.0.0.1:0".parse()?);
     for other in others {
         builder = builder.seed(other.gossip_address().to_string());
     }
@@ -74,15 +78,15 @@ async fn deploy(directory: &Path) -> Result<second::Cart, Box<dyn Error>> {
     }
     for item in ["tea", "a pot", "two cups"] {
         let old = nodes.remove(0);
-        old.map("carts").call(first::ADD, "user:42", item).await?;
+        old.open(first::CARTS).call(first::ADD, "user:42", item).await?;
         old.leave(Duration::from_secs(10)).await;
         let new = start(&directory.join(old.name().as_str()), second::shop, &nodes).await?;
-        let cart: second::Cart = new.map("carts").get("user:42").await?.unwrap_or_default();
+        let cart = new.open(second::CARTS).get("user:42").await?.unwrap_or_default();
         println!("{} runs the second build, and reads {cart:?}", new.name());
         nodes.push(new);
     }
     // Only now: the first build lacks the method, and drops the field when it changes a cart.
-    let carts = nodes[0].map("carts");
+    let carts = nodes[0].open(second::CARTS);
     carts.call(second::DISCOUNT, "user:42", &10).await?;
     let cart = carts.get("user:42").await?.unwrap_or_default();
     // Until then, they write to their state directories.

@@ -5,18 +5,18 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::extract::{Path, State};
-use axum::http::StatusCode;
 use axum::response::IntoResponse;
 use axum::response::sse::{Event, KeepAlive, Sse};
 use axum::routing::{get, post};
 use futures_util::StreamExt;
-use swimring::{Builder, Map, Method, Turn};
+use swimring::{Builder, DeclaredMap, MapOf, Method, Turn};
 
 #[derive(Default, serde::Serialize, serde::Deserialize)]
 struct Trip {
     phase: String,
 }
 
+const TRIPS: MapOf<str, Trip> = MapOf::new("trips").expires_after(Duration::from_secs(86_400));
 const ENTER: Method<Trip, String, ()> = Method::new("trip.enter");
 
 fn enter(trip: &mut Trip, phase: String, turn: &mut Turn<Trip>) {
@@ -27,11 +27,10 @@ fn enter(trip: &mut Trip, phase: String, turn: &mut Turn<Trip>) {
     trip.phase = phase;
 }
 
-type Trips = Map<str, Trip>;
+type Trips = DeclaredMap<str, Trip>;
 
 async fn change(State(trips): State<Trips>, Path((trip, phase)): Path<(String, String)>) -> impl IntoResponse {
-    let changed = trips.call(ENTER, &trip, &phase).await;
-    changed.map_err(|problem| (StatusCode::SERVICE_UNAVAILABLE, problem.to_string()))
+    trips.call(ENTER, &trip, &phase).await
 }
 
 async fn events(State(trips): State<Trips>, Path(trip): Path<String>) -> impl IntoResponse {
@@ -43,10 +42,9 @@ async fn events(State(trips): State<Trips>, Path(trip): Path<String>) -> impl In
 async fn main() -> Result<(), Box<dyn Error>> {
     let address = std::env::args().nth(1).unwrap_or("127.0.0.1:0".into());
     let listener = tokio::net::TcpListener::bind(address).await?;
-    let node = Builder::from_env()?.admin().method(ENTER, enter).start().await?;
+    let node = Builder::from_env()?.admin().map(TRIPS).method(ENTER, enter).start().await?;
     println!("http://{} gossip {}", listener.local_addr()?, node.gossip_address());
 
-    let trips: Trips = node.map("trips").expires_after(Duration::from_secs(86_400));
     let routes = Router::new().route("/trips/{trip}/{phase}", post(change)).route("/trips/{trip}", get(events));
-    Ok(swimring::serve(listener, routes.with_state(trips), &node).await?)
+    Ok(swimring::serve(listener, routes.with_state(node.open(TRIPS)), &node).await?)
 }

@@ -16,13 +16,15 @@
 
 use std::error::Error;
 
-use swimring::{Builder, Map, MapError, Store};
+use swimring::{Builder, DeclaredMap, MapError, MapOf};
 
 /// The buyer of each seat.
-type Seats = Map<str, String>;
+const SEATS: MapOf<str, String> = MapOf::new("seats");
+
+type Seats = DeclaredMap<str, String>;
 
 fn configure(builder: Builder) -> Builder {
-    builder.store(Store::default())
+    builder.map(SEATS)
 }
 
 /// How many instances there are in production.
@@ -42,7 +44,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let node = configure(Builder::from_env()?).majority(INSTANCES).start().await?;
     println!("waiting for most of the {INSTANCES} instances");
     node.ready().await?;
-    let seats: Seats = node.map("seats");
+    let seats = node.open(SEATS);
     println!("type a seat to sell it");
     for seat in std::io::stdin().lines() {
         let seat = seat?;
@@ -68,7 +70,7 @@ mod tests {
             sim.partition(&[0, 1], &[2, 3, 4]);
             for number in 0..30 {
                 for instance in &instances {
-                    let seats: Seats = instance.map("seats");
+                    let seats = instance.open(SEATS);
                     let sold = sold.clone();
                     let seat = format!("seat {number}");
                     let buyer = instance.name().to_string();

@@ -8,7 +8,7 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use swimring::{Builder, Shard, Shards, Tick};
+use swimring::{Builder, Schedule, Shard, Shards, Tick};
 use tokio::signal::unix::{SignalKind, signal};
 
 const ORDERS: Shards = Shards::new("orders", 8);
@@ -26,7 +26,11 @@ async fn report(tick: Tick) {
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let builder = Builder::from_env()?.work(ORDERS, consume).every("report", Duration::from_secs(1), report);
+    let builder = Builder::from_env()?.shards(ORDERS, consume).scheduled_job(
+        "report",
+        Schedule::every(Duration::from_secs(1)),
+        report,
+    );
     let mut terminate = signal(SignalKind::terminate())?;
     let node = builder.start().await?;
     println!("{}", node.gossip_address());

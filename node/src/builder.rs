@@ -6,34 +6,24 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 use swimring_forwarder::Limits;
-use swimring_forwarder::wire::SERVICE_BYTES_MAX;
 use swimring_membership::{Name, Preset, Settings};
-use swimring_proto::view::RESERVED_PREFIX;
 #[cfg(feature = "runtime")]
 use swimring_redis::node::RedisSetup;
 use swimring_ring::{Hashing, Placement};
-use swimring_runtime::calls::long_streams::StreamService;
 use swimring_runtime::host::HostSettings;
-use swimring_runtime::service::Entry;
 use swimring_runtime::transport::identity_source::IdentitySource;
 use swimring_runtime::transport::tls::IdleTimeouts;
 use swimring_runtime::work::InvalidWork;
 use swimring_values::node::ValuesSetup;
 use tokio_util::sync::CancellationToken;
-use tower::Service;
 
 use crate::certs::Token;
+use crate::node_handle::NodeSlot;
 use crate::system::System;
 use crate::work::RegisteredWork;
-use crate::{
-    Attempt, Effect, EffectResult, Journal, LongStream, MapOf, Method, Request, Schedule, ServiceError, Shard, Shards,
-    StartError, Store, Swimring, TaskResult, Tick, Turn,
-};
+use crate::{Journal, NodeHandle, StartError, Swimring};
 
 /// The shortest idle timeout. QUIC takes zero for "never", and needs time for a few keep-alive packets.
 const IDLE_MIN: Duration = Duration::from_secs(1);
@@ -43,8 +33,12 @@ const IDLE_MIN: Duration = Duration::from_secs(1);
 /// Only a [token](Self::from_token) or an [identity directory](Self::new) is required, and in [development](Self::dev) not even
 /// that. A new node without [seeds](Self::seed) begins a cluster of its own.
 ///
+/// Most programs need [`from_env`](Self::from_env), and what they register: [services](#services), [values](#values),
+/// [actors](#virtual-actors), or [shards and jobs](#shards-and-jobs).
+///
 /// ```no_run
-/// use swimring::{Builder, Preset};
+/// use swimring::Builder;
+/// use swimring::cluster::Preset;
 ///
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
 /// let node = Builder::from_token_file("/run/secrets/swimring")
@@ -65,13 +59,14 @@ pub struct Builder {
     #[cfg(feature = "admin")]
     pub(crate) admin: crate::server::admin::embedded::AdminSettings,
     /// `start` reports the first error.
-    work: Vec<Result<RegisteredWork, InvalidWork>>,
-    pub(crate) keys: Vec<crate::live::RegisteredKeys>,
-    pub(crate) node: crate::live::NodeSlot,
+    pub(crate) work: Vec<Result<RegisteredWork, InvalidWork>>,
+    pub(crate) keys: Vec<crate::actors::RegisteredKeys>,
+    node: NodeSlot,
     /// The last service name that was invalid or taken. `start` reports it.
-    invalid_service: Option<String>,
+    pub(crate) invalid_service: Option<String>,
 }
 
+/// # Creating and starting a node
 impl Builder {
     /// A node with the identity in this directory, which `swimring certs issue` or
     /// [`certs::issue`](crate::certs::issue) creates.
@@ -124,6 +119,74 @@ impl Builder {
         HostSettings::new(identity).into()
     }
 
+    /// The node that this builder will start, for a handler that is not given it: an effect, a long stream, or a service for bytes.
+    pub fn node_handle(&self) -> NodeHandle {
+        self.node.handle()
+    }
+
+    /// Starts the node: it listens, joins its cluster in the background, and then owns keys. [`Swimring::ready`]
+    /// waits for that. Must be called within a tokio runtime, which the node uses for its calls.
+    ///
+    /// Metrics go to the recorder of the [`metrics`](https://docs.rs/metrics) facade, if one was installed before.
+    ///
+    /// # Errors
+    /// If the identity or the token, an address, the state directory, a service, work or a setting is invalid or cannot be used.
+    pub async fn start(self) -> Result<Swimring, StartError> {
+        self.start_boxed().await
+    }
+
+    /// Each application would otherwise compile the whole start again.
+    fn start_boxed(self) -> BoxFuture<'static, Result<Swimring, StartError>> {
+        Box::pin(self.start_layers())
+    }
+
+    async fn start_layers(mut self) -> Result<Swimring, StartError> {
+        self = self.with_alarms();
+        if let Some(name) = self.invalid_service {
+            return Err(StartError::Service(name));
+        }
+        let work: Vec<RegisteredWork> = self.work.into_iter().collect::<Result<_, _>>()?;
+        let follower = match self.environment {
+            Some(environment) => environment.prepare(&mut self.host).await?,
+            None => None,
+        };
+        self.host.check()?;
+        self.values.check(&self.host.limits, self.host.majority.is_some())?;
+        if self.host.is_for_development() && self.host.state.is_none() {
+            // Saved values need the votes in the state directories, and the default ones last for one session only.
+            self.host.state = self.values.save_directory();
+        }
+        let mut prepared = self.host.prepare().await?;
+        self.values.prepare(&mut prepared).await?;
+        #[cfg(feature = "runtime")]
+        let redis = RedisSetup::prepare(&mut prepared, self.values.store.as_ref());
+        let node = prepared.start(|host| {
+            let values = self.values.start(host.clone());
+            Swimring {
+                #[cfg(feature = "runtime")]
+                redis: redis.start(values.clone()),
+                host,
+                values,
+            }
+        })?;
+        self.node.fill(&node);
+        if let Some(follower) = follower {
+            follower.start(&node);
+        }
+        #[cfg(feature = "admin")]
+        self.admin.open(&node).await?;
+        for start in self.keys {
+            start(node.clone());
+        }
+        for RegisteredWork { settings, runner_at } in work {
+            node.host.work().offer(settings, runner_at(node.clone()), CancellationToken::new()).await?;
+        }
+        Ok(node)
+    }
+}
+
+/// # Joining a cluster
+impl Builder {
     /// The name of a node with a token. Default: the host name in lower case, with dashes for other characters than letters and
     /// digits. So several nodes on one machine each need a name.
     ///
@@ -210,132 +273,10 @@ impl Builder {
         }));
         self
     }
+}
 
-    /// The node's failure domain, such as a data centre or a rack: 1 to 32 printable bytes. The first owners of a key
-    /// are in different zones as far as possible. Default: none.
-    pub fn zone(mut self, zone: impl Into<String>) -> Self {
-        self.host.zone = Some(zone.into());
-        self
-    }
-
-    /// The node's share of the keys relative to other nodes, from 0 to 1,024. Default: 1. A node with weight 0 owns no
-    /// keys.
-    pub fn weight(mut self, weight: u16) -> Self {
-        self.host.weight = weight;
-        self
-    }
-
-    /// Keeps this node out of the ring: it owns no values of maps or of Redis clients, and needs no store. It still takes its
-    /// share, by [weight](Self::weight), of the services and the [work](Self::work) that it registers, and can use maps.
-    pub fn services_only(mut self) -> Self {
-        self.host.services_only = true;
-        self
-    }
-
-    /// A key and a value that other members see in this node's profile. The front door uses `swimring.app`.
-    /// At most 16 tags, each with a different key of 1 to 32 printable bytes and a value of at most 128.
-    pub fn tag(mut self, key: impl Into<String>, value: impl Into<String>) -> Self {
-        self.host.tags.push((key.into(), value.into()));
-        self
-    }
-
-    /// Sets all membership timing for a kind of network. Default: [`Preset::Lan`]. Replaces earlier
-    /// [`settings`](Self::settings).
-    pub fn preset(self, preset: Preset) -> Self {
-        self.settings(Settings::preset(preset))
-    }
-
-    /// Sets each membership setting, if no preset fits. Default: those of [`Preset::Lan`].
-    pub fn settings(mut self, settings: Settings) -> Self {
-        self.host.membership = settings;
-        self
-    }
-
-    /// How long a connection may be silent before it counts as lost, for gossip and calls alike. At least 1 s;
-    /// shorter values are raised. Default: 10 min for gossip and 2 min for calls.
-    ///
-    /// Gossip connections need more than the time between two probes of the same member, because nothing else keeps
-    /// them alive.
-    pub fn idle_timeout(mut self, timeout: Duration) -> Self {
-        let timeout = timeout.max(IDLE_MIN);
-        self.host.idle = IdleTimeouts { gossip: timeout, calls: timeout };
-        self
-    }
-
-    /// The number of arcs on the ring, as a power of two: 8 to 24. Default: 20 (1,048,576 arcs). Must be the same on
-    /// all nodes of a cluster: others are refused.
-    pub fn arcs_log2(mut self, arcs_log2: u32) -> Self {
-        self.host.placement = Placement { arcs_log2 };
-        self
-    }
-
-    /// How keys are hashed. Default: [`Hashing::Keyed`]. Must be the same on all nodes of a cluster: others are
-    /// refused.
-    pub fn hashing(mut self, hashing: Hashing) -> Self {
-        self.host.hashing = hashing;
-        self
-    }
-
-    /// Registers a service, which runs the calls for keys that this node owns. `name` has 1 to 64 bytes and is unique
-    /// on the node. Names that begin with `swimring.` are reserved.
-    ///
-    /// The keys of a service are divided among the members that have registered it, so members can run different programs.
-    ///
-    /// A call from another node runs in a task of its own. A call from this node runs within the caller's future.
-    pub fn service<S>(self, name: &str, service: S) -> Self
-    where
-        S: Service<Request, Response = Bytes, Error = ServiceError> + Clone + Send + Sync + 'static,
-        S::Future: Send + 'static,
-    {
-        self.add(name, Entry::new(service))
-    }
-
-    /// Registers a service whose handlers take microseconds, or only wait. A call from another node starts in the
-    /// task that reads it from the network, and gets a task of its own only if it waits for long. This saves much of
-    /// the cost of a short call.
-    ///
-    /// The handler must never block its thread, not even with `block_in_place`: other calls on the same connection
-    /// wait behind it. If handlers that take more than 100 us to start use more than 1 % of the time, their calls get
-    /// tasks of their own for a while.
-    pub fn quick_service<S>(self, name: &str, service: S) -> Self
-    where
-        S: Service<Request, Response = Bytes, Error = ServiceError> + Clone + Send + Sync + 'static,
-        S::Future: Send + 'static,
-    {
-        self.add(name, Entry::new(service).quick())
-    }
-
-    /// Registers a service that other members than a key's owner may run as well: [`Swimring::call_owners`],
-    /// [`Swimring::call_member`] and [`Swimring::call_members`] reach it. [`Request::scope`] says at which members a
-    /// call may run.
-    pub fn service_everywhere<S>(self, name: &str, service: S) -> Self
-    where
-        S: Service<Request, Response = Bytes, Error = ServiceError> + Clone + Send + Sync + 'static,
-        S::Future: Send + 'static,
-    {
-        self.add(name, Entry::new(service).everywhere())
-    }
-
-    pub(crate) fn add(mut self, name: &str, entry: Entry) -> Self {
-        let replaced = self.host.services.insert(name.into(), entry);
-        self.check_service_name(name, replaced.is_some())
-    }
-
-    fn check_service_name(mut self, name: &str, is_taken: bool) -> Self {
-        if is_taken || name.starts_with(RESERVED_PREFIX) || name.is_empty() || name.len() > SERVICE_BYTES_MAX {
-            self.invalid_service = Some(name.into());
-        }
-        self
-    }
-
-    /// How many calls and bytes this node accepts from other nodes, and how long the bodies of its own calls may be.
-    /// A call above a limit is refused at once, and has not run. Default: [`Limits::default`], with bodies of up to
-    /// 16 MiB. Bodies can have at most 128 MiB.
-    pub fn limits(mut self, limits: Limits) -> Self {
-        self.host.limits = limits;
-        self
-    }
-
+/// # Consistency
+impl Builder {
     /// Stops the minority of a partition. The side with more than half of the members serves, or that with half of them
     /// and the oldest one. Set it on all nodes. Default: both sides serve.
     ///
@@ -379,6 +320,85 @@ impl Builder {
         self.host.fence_above = self.host.fence_above.max(floor);
         self
     }
+}
+
+/// # This node's share of the keys
+impl Builder {
+    /// The node's failure domain, such as a data centre or a rack: 1 to 32 printable bytes. The first owners of a key
+    /// are in different zones as far as possible. Default: none.
+    pub fn zone(mut self, zone: impl Into<String>) -> Self {
+        self.host.zone = Some(zone.into());
+        self
+    }
+
+    /// The node's share of the keys relative to other nodes, from 0 to 1,024. Default: 1. A node with weight 0 owns no
+    /// keys.
+    pub fn weight(mut self, weight: u16) -> Self {
+        self.host.weight = weight;
+        self
+    }
+
+    /// Keeps this node out of the ring: it owns no values of maps or of Redis clients, and needs no store. It still takes its
+    /// share, by [weight](Self::weight), of the services and the [work](Self::shards) that it registers, and can use maps.
+    pub fn services_only(mut self) -> Self {
+        self.host.services_only = true;
+        self
+    }
+
+    /// A key and a value that other members see in this node's profile. The front door uses `swimring.app`.
+    /// At most 16 tags, each with a different key of 1 to 32 printable bytes and a value of at most 128.
+    pub fn tag(mut self, key: impl Into<String>, value: impl Into<String>) -> Self {
+        self.host.tags.push((key.into(), value.into()));
+        self
+    }
+}
+
+/// # Tuning
+impl Builder {
+    /// Sets all membership timing for a kind of network. Default: [`Preset::Lan`]. Replaces earlier
+    /// [`settings`](Self::settings).
+    pub fn preset(self, preset: Preset) -> Self {
+        self.settings(Settings::preset(preset))
+    }
+
+    /// Sets each membership setting, if no preset fits. Default: those of [`Preset::Lan`].
+    pub fn settings(mut self, settings: Settings) -> Self {
+        self.host.membership = settings;
+        self
+    }
+
+    /// How long a connection may be silent before it counts as lost, for gossip and calls alike. At least 1 s;
+    /// shorter values are raised. Default: 10 min for gossip and 2 min for calls.
+    ///
+    /// Gossip connections need more than the time between two probes of the same member, because nothing else keeps
+    /// them alive.
+    pub fn idle_timeout(mut self, timeout: Duration) -> Self {
+        let timeout = timeout.max(IDLE_MIN);
+        self.host.idle = IdleTimeouts { gossip: timeout, calls: timeout };
+        self
+    }
+
+    /// The number of arcs on the ring, as a power of two: 8 to 24. Default: 20 (1,048,576 arcs). Must be the same on
+    /// all nodes of a cluster: others are refused.
+    pub fn arcs_log2(mut self, arcs_log2: u32) -> Self {
+        self.host.placement = Placement { arcs_log2 };
+        self
+    }
+
+    /// How keys are hashed. Default: [`Hashing::Keyed`]. Must be the same on all nodes of a cluster: others are
+    /// refused.
+    pub fn hashing(mut self, hashing: Hashing) -> Self {
+        self.host.hashing = hashing;
+        self
+    }
+
+    /// How many calls and bytes this node accepts from other nodes, and how long the bodies of its own calls may be.
+    /// A call above a limit is refused at once, and has not run. Default: [`Limits::default`], with bodies of up to
+    /// 16 MiB. Bodies can have at most 128 MiB.
+    pub fn limits(mut self, limits: Limits) -> Self {
+        self.host.limits = limits;
+        self
+    }
 
     /// The source of sockets, time, randomness, files and threads. Default: the operating system. Tests can replace it.
     pub fn system(mut self, system: Arc<dyn System>) -> Self {
@@ -392,326 +412,6 @@ impl Builder {
         self.host.journal = journal;
         self.host.log = Default::default();
         self
-    }
-
-    /// Starts the node: it listens, joins its cluster in the background, and then owns keys. [`Swimring::ready`]
-    /// waits for that. Must be called within a tokio runtime, which the node uses for its calls.
-    ///
-    /// Metrics go to the recorder of the [`metrics`](https://docs.rs/metrics) facade, if one was installed before.
-    ///
-    /// # Errors
-    /// If the identity or the token, an address, the state directory, a service, work or a setting is invalid or cannot be used.
-    pub async fn start(self) -> Result<Swimring, StartError> {
-        self.start_boxed().await
-    }
-
-    /// Each application would otherwise compile the whole start again.
-    fn start_boxed(self) -> BoxFuture<'static, Result<Swimring, StartError>> {
-        Box::pin(self.start_layers())
-    }
-
-    async fn start_layers(mut self) -> Result<Swimring, StartError> {
-        self = self.with_alarms();
-        if let Some(name) = self.invalid_service {
-            return Err(StartError::Service(name));
-        }
-        let work: Vec<RegisteredWork> = self.work.into_iter().collect::<Result<_, _>>()?;
-        let follower = match self.environment {
-            Some(environment) => environment.prepare(&mut self.host).await?,
-            None => None,
-        };
-        self.host.check()?;
-        self.values.check(&self.host.limits, self.host.majority.is_some())?;
-        if self.host.is_for_development() && self.host.state.is_none() {
-            // Saved values need the votes in the state directories, and the default ones last for one session only.
-            self.host.state = self.values.save_directory();
-        }
-        let mut prepared = self.host.prepare().await?;
-        self.values.prepare(&mut prepared).await?;
-        #[cfg(feature = "runtime")]
-        let redis = RedisSetup::prepare(&mut prepared, self.values.store.as_ref());
-        let node = prepared.start(|host| {
-            let values = self.values.start(host.clone());
-            Swimring {
-                #[cfg(feature = "runtime")]
-                redis: redis.start(values.clone()),
-                host,
-                values,
-            }
-        })?;
-        self.node.fill(&node);
-        if let Some(follower) = follower {
-            follower.start(&node);
-        }
-        #[cfg(feature = "admin")]
-        self.admin.open(&node).await?;
-        for start in self.keys {
-            start(node.clone());
-        }
-        for RegisteredWork { settings, runner_at } in work {
-            node.host.work().offer(settings, runner_at(node.clone()), CancellationToken::new()).await?;
-        }
-        Ok(node)
-    }
-}
-
-/// # Owned work
-impl Builder {
-    /// Runs `task` for each shard at one member. The shards are spread evenly over the members that register this work.
-    ///
-    /// When a shard moves, [`Shard::stopping`] is cancelled, and the next owner starts only after the task has ended. A task that ends
-    /// by itself or panics starts again after 1 to 30 s. If this node is paused or loses its [majority](Self::majority), its tasks are
-    /// dropped at their current `await`. In a partition without the majority rule, each side runs all shards.
-    ///
-    /// ```
-    /// use swimring::{Builder, Shard, Shards};
-    ///
-    /// # async fn next_order(partition: u32) -> String { String::new() }
-    /// # async fn ship(order: String) {}
-    /// fn register(builder: Builder) -> Builder {
-    ///     builder.work(Shards::new("orders", 16), async |shard: Shard| {
-    ///         while let Some(order) = shard.stopping().run_until_cancelled(next_order(shard.number())).await {
-    ///             ship(order).await;
-    ///         }
-    ///     })
-    /// }
-    /// ```
-    pub fn work<F>(self, shards: Shards, task: impl Fn(Shard) -> F + Send + Sync + 'static) -> Self
-    where
-        F: Future<Output: TaskResult> + Send + 'static,
-    {
-        self.add_work(Ok(RegisteredWork::of_shards(shards, task)))
-    }
-
-    /// Runs `job` once in each period, at one of the members that register it. `name` follows the rules of [`Shards::new`].
-    ///
-    /// Runs are due at the multiples of the period: an hourly job on the hour, and a daily one at midnight UTC. They never overlap. A
-    /// deploy neither repeats nor skips one, but a run that a crash has cut off begins again. A run that fails or panics is logged, and
-    /// not repeated.
-    ///
-    /// It also gives the node a default [store](Self::store) if it has none.
-    ///
-    /// ```
-    /// use std::time::Duration;
-    /// use swimring::{Builder, Tick};
-    ///
-    /// fn register(builder: Builder) -> Builder {
-    ///     builder.every("report", Duration::from_secs(3_600), async |tick: Tick| println!("the report of {:?}", tick.due()))
-    /// }
-    /// ```
-    pub fn every<F>(mut self, name: &str, period: Duration, job: impl Fn(Tick) -> F + Send + Sync + 'static) -> Self
-    where
-        F: Future<Output: TaskResult> + Send + 'static,
-    {
-        self.values.store.get_or_insert_default();
-        self.add_work(RegisteredWork::of_job(name, Schedule::every(period), job))
-    }
-
-    /// Runs a job at one member at the times of a [`Schedule`]. Unlike [`every`](Self::every), it adds no store.
-    pub fn job<F>(self, name: &str, schedule: Schedule, job: impl Fn(Tick) -> F + Send + Sync + 'static) -> Self
-    where
-        F: Future<Output: TaskResult> + Send + 'static,
-    {
-        self.add_work(RegisteredWork::of_job(name, schedule, job))
-    }
-
-    pub(crate) fn add_work(mut self, work: Result<RegisteredWork, InvalidWork>) -> Self {
-        let earlier: Vec<_> = self.work.iter().flatten().map(|earlier| &earlier.settings).collect();
-        let checked = work.and_then(|work| work.settings.check(earlier.into_iter()).map(|()| work));
-        self.work.push(checked);
-        self
-    }
-}
-
-/// # Values
-impl Builder {
-    /// Lets this node keep values of [maps](crate::Map) in its memory. [`limits`](Self::limits) must allow bodies of at least
-    /// 1 MiB. Default: no store. A node without one should not own keys that have values.
-    pub fn store(mut self, store: Store) -> Self {
-        if let Some(environment) = &self.environment {
-            environment.warn_of_replaced_store(&self.host.log);
-        }
-        self.values.store = Some(store);
-        self
-    }
-
-    /// Applies the policy of a declared map to every operation on the keys that this node owns, whichever handle has sent it. Gives the
-    /// node a default [store](Self::store) if it has none.
-    pub fn map<K: ?Sized, V>(mut self, map: MapOf<K, V>) -> Self {
-        self.values.functions.add_map(map);
-        self.values.store.get_or_insert_default();
-        self
-    }
-
-    /// Registers a method, which [`Map::call`](crate::Map::call) runs at the owner of a key, one at a time for that key. What it has
-    /// changed is stored; if it only reads, nothing is written. Gives the node a default [store](Self::store) if it has none.
-    ///
-    /// The function must not block or have effects outside the value: it runs again if the key moves or changes meanwhile, and only
-    /// the last run counts. A key without a value begins with the default. Changes are kept whatever the function returns, unlike those of
-    /// a [`try_method`](Self::try_method).
-    pub fn method<V, A, R>(
-        mut self,
-        method: Method<V, A, R>,
-        function: impl Fn(&mut V, A, &mut Turn<V>) -> R + Send + Sync + 'static,
-    ) -> Self
-    where
-        V: Default + Serialize + DeserializeOwned,
-        A: DeserializeOwned,
-        R: Serialize,
-    {
-        self.values.functions.add_method(method, function);
-        self.values.store.get_or_insert_default();
-        self
-    }
-
-    /// Registers a method that needs a value, and whose `Err` changes nothing: neither the value, nor timers, effects or messages.
-    /// A call for a key without a value fails with [`MapError::NoValue`](crate::MapError::NoValue). Otherwise it is like a
-    /// [`method`](Self::method).
-    pub fn try_method<V, A, R, E>(
-        mut self,
-        method: Method<V, A, Result<R, E>>,
-        function: impl Fn(&mut V, A, &mut Turn<V>) -> Result<R, E> + Send + Sync + 'static,
-    ) -> Self
-    where
-        V: Serialize + DeserializeOwned,
-        A: DeserializeOwned,
-        R: Serialize,
-        E: Serialize + Debug,
-    {
-        self.values.functions.add_try_method(method, function);
-        self.values.store.get_or_insert_default();
-        self
-    }
-
-    /// Like [`try_method`](Self::try_method), for a method that may create the value. It gets `None` if there is none, and removes the
-    /// value if it leaves `None`.
-    pub fn creating_method<V, A, R, E>(
-        mut self,
-        method: Method<V, A, Result<R, E>>,
-        function: impl Fn(&mut Option<V>, A, &mut Turn<V>) -> Result<R, E> + Send + Sync + 'static,
-    ) -> Self
-    where
-        V: Serialize + DeserializeOwned,
-        A: DeserializeOwned,
-        R: Serialize,
-        E: Serialize + Debug,
-    {
-        self.values.functions.add_creating_method(method, function);
-        self.values.store.get_or_insert_default();
-        self
-    }
-
-    /// Registers the handler of an effect. The owner of a value runs it after the change that [asked for it](Turn::effect) has its copies,
-    /// and again after an error or a panic, with pauses that grow from a second to a minute.
-    ///
-    /// A deploy lets running effects finish. A crash can repeat one, so give [`Attempt::id`] to the system that the handler changes.
-    /// The handler is cloned for each attempt.
-    ///
-    /// ```
-    /// use swimring::{Builder, Effect, Method};
-    ///
-    /// # #[derive(Clone)] struct Payments;
-    /// # impl Payments { async fn charge(&self, _: &str, _: u32) -> std::io::Result<String> { Ok(String::new()) } }
-    /// # struct Trip;
-    /// const CHARGE: Effect<Trip, u32> = Effect::new("trip.charge");
-    /// const PAID: Method<Trip, String, ()> = Method::new("trip.paid");
-    ///
-    /// fn register(builder: Builder, payments: Payments) -> Builder {
-    ///     builder.effect(CHARGE, async move |effect, cents| {
-    ///         let receipt = payments.charge(effect.id(), cents).await?;
-    ///         effect.then(PAID, receipt)
-    ///     })
-    /// }
-    /// ```
-    pub fn effect<V, A, F>(
-        mut self,
-        effect: Effect<V, A>,
-        handler: impl FnOnce(Attempt<V>, A) -> F + Clone + Send + Sync + 'static,
-    ) -> Self
-    where
-        A: DeserializeOwned,
-        F: Future<Output = EffectResult> + Send + 'static,
-    {
-        self.values.functions.add_effect(effect, handler);
-        self
-    }
-
-    /// Registers a method that only reads. It is faster than the same [`method`](Self::method), because the value need not be
-    /// compared.
-    pub fn reading_method<V, A, R>(
-        mut self,
-        method: Method<V, A, R>,
-        function: impl Fn(&V, A) -> R + Send + Sync + 'static,
-    ) -> Self
-    where
-        V: Default + DeserializeOwned,
-        A: DeserializeOwned,
-        R: Serialize,
-    {
-        self.values.functions.add_reading_method(method, function);
-        self.values.store.get_or_insert_default();
-        self
-    }
-
-    /// Registers how two values of this map are merged if they were written on different sides of a partition. The function gets the
-    /// earlier value and the later one. Default: the later one wins.
-    ///
-    /// Both contain what was written before the partition, so take unions and maxima rather than sums. The function must be quick and
-    /// must not use the node: the store is locked meanwhile. If it panics, the later value wins.
-    pub fn merge<V>(mut self, map: &str, function: impl Fn(V, V) -> V + Send + Sync + 'static) -> Self
-    where
-        V: Serialize + DeserializeOwned,
-    {
-        self.values.functions.add_merge(map, function);
-        self
-    }
-
-    /// Registers a function that [`Map::update`](crate::Map::update) runs at the owner of a key. It gets the value, if there is one, and the caller's
-    /// argument. It may change or remove the value, and its result goes to the caller.
-    ///
-    /// The function must not block. It may run again on a newer value if another operation comes first, and only the last run
-    /// counts. A name that is used twice means the last function. Unlike a [`method`](Self::method), it is not repeated when its owner dies.
-    pub fn update_function<V, A, R>(
-        mut self,
-        name: &str,
-        function: impl Fn(&mut Option<V>, A) -> R + Send + Sync + 'static,
-    ) -> Self
-    where
-        V: Serialize + DeserializeOwned,
-        A: DeserializeOwned,
-        R: Serialize,
-    {
-        self.values.functions.add_update_function(name, function);
-        self
-    }
-}
-
-/// # Long streams
-impl Builder {
-    /// Registers a handler for the long streams to keys that this node owns. Each runs in a task of its own. `name` follows the rules
-    /// of [`service`](Self::service).
-    pub fn stream_service<F>(self, name: &str, handler: impl Fn(LongStream) -> F + Send + Sync + 'static) -> Self
-    where
-        F: Future<Output = ()> + Send + 'static,
-    {
-        self.add_stream_service(name, StreamService::new(false, handler))
-    }
-
-    /// Like [`stream_service`](Self::stream_service), also for streams to this member ([`StreamRequest::at`](crate::StreamRequest::at)).
-    pub fn stream_service_everywhere<F>(
-        self,
-        name: &str,
-        handler: impl Fn(LongStream) -> F + Send + Sync + 'static,
-    ) -> Self
-    where
-        F: Future<Output = ()> + Send + 'static,
-    {
-        self.add_stream_service(name, StreamService::new(true, handler))
-    }
-
-    pub(crate) fn add_stream_service(mut self, name: &str, service: StreamService) -> Self {
-        let replaced = self.host.stream_services.insert(name.into(), service);
-        self.check_service_name(name, replaced.is_some())
     }
 }
 
@@ -727,7 +427,7 @@ impl From<HostSettings> for Builder {
             admin: Default::default(),
             work: Vec::new(),
             keys: Vec::new(),
-            node: Default::default(),
+            node: NodeSlot::new(),
             invalid_service: None,
         }
     }

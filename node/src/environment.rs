@@ -55,6 +55,7 @@ impl Debug for InvalidEnvironment {
     }
 }
 
+/// # Configuration by environment variables
 impl Builder {
     /// A node that is configured by the `SWIMRING_…` variables of `swimring node`, with the same syntax and defaults. An empty variable
     /// counts as unset. Methods that are called afterwards override the variables; [`seed`](Self::seed) and [`tag`](Self::tag) add to them.

@@ -10,15 +10,17 @@
 //! [form a cluster](Builder::dev). [`Builder::from_env`] lists the variables for production.
 //!
 //! ```no_run
-//! use swimring::{Builder, CallRequest, Request, handler};
+//! use swimring::{Builder, Call, ServiceOf};
+//!
+//! const GREET: ServiceOf<String, String> = ServiceOf::new("greet");
+//!
+//! async fn greet(call: Call, name: String) -> Result<String, String> {
+//!     Ok(format!("{} greets {name}", call.node().name()))
+//! }
 //!
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-//! let node = Builder::from_env()?
-//!     .service("greet", handler(|request: Request| async move { Ok(request.key) }))
-//!     .start()
-//!     .await?;
-//! let response = node.call(CallRequest::new("greet", "user:42", "hello")).await; // runs at the owner of user:42
-//! println!("{:?}", response.into_result());
+//! let node = Builder::from_env()?.typed_service(GREET, greet).start().await?;
+//! let greeting = node.service(GREET).call("user:42", &"Ada".into()).await?; // runs at the owner of user:42
 //! # Ok(())
 //! # }
 //! ```
@@ -29,13 +31,13 @@
 //!
 //! One program can combine any of these parts:
 //!
-//! - **[Services](Builder::service)** run your async function at the owner of a key, as in the example above.
+//! - **[Services](services)** run your async function at the owner of a key, as in the example above.
 //! - **[The router]** wraps an axum router, so that HTTP requests, WebSockets and gRPC calls run at that owner.
-//! - **[Values](Swimring::map)** keep state such as a cart or a session in the cluster. They are replicated and move
+//! - **[Values](values)** keep state such as a cart or a session in the cluster. They are replicated and move
 //!   with their keys, so they survive deploys and crashes. Any node can watch a value, or change it with a [`Method`].
-//! - **[Virtual actors](Builder::actors)** are async tasks, one for each key in use, which start on demand. Use them to
+//! - **[Virtual actors](actors)** are async tasks, one for each key in use, which start on demand. Use them to
 //!   keep state in memory in front of your own database.
-//! - **[Shards](Builder::work) and [jobs](Builder::every)** run a consumer, a singleton or a periodic task on one
+//! - **[Shards and jobs](work)** run a consumer, a singleton or a periodic task on one
 //!   member, with failover.
 //!
 //! **[The test kit]** runs a cluster of your nodes in virtual time, so that you can test crashes and partitions.
@@ -51,21 +53,26 @@
 //! majority mode with durable writes: set `SWIMRING_MAJORITY=true`, `SWIMRING_SAVE=DIR` and `SWIMRING_SAVE_SYNC=true`,
 //! and set `SWIMRING_EXPECT` to the number of nodes. `docs/consistency.md` explains the choice.
 //!
-//! # The main types
+//! # One pattern
 //!
-//! | To | Use |
-//! |---|---|
-//! | configure, start and stop a node | [`Builder`], [`Swimring`] |
-//! | operate it like a standalone node | [`Builder::from_env`], and `Builder::admin` |
-//! | handle calls | [`handler`] and [`Request`], or [`typed`] for serde values |
-//! | call the owner of a key | [`CallRequest`], [`CallResponse`] |
-//! | keep values in the cluster | [`MapOf`], [`Map`], [`Method`], [`Store`] |
-//! | let a value call a service or another value | [`Effect`], [`Turn::send`] |
-//! | declare, write and call virtual actors | [`Live`], [`Activation`], [`LiveClient`] |
-//! | declare shards and schedule jobs | [`Shards`], [`Schedule`] |
-//! | follow members and ownership | [`View`], [`Event`] |
+//! You declare each part as a typed constant, register it with the [`Builder`], and use it through the node, which is a
+//! [`Swimring`]. The module of each part has its further types, and [`cluster`] has members and ownership.
 //!
-//! Most other items on this page are their arguments, results and errors.
+//! | Declare | Register | Your function gets | Use | Error |
+//! |---|---|---|---|---|
+//! | [`ServiceOf`] | [`Builder::typed_service`] | [`Call`] | [`Swimring::service`] | [`CallError`] |
+//! | [`Actor`] | [`Builder::actors`] | [`Activation`] | [`Swimring::actors`] | [`ActorError`] |
+//! | [`MapOf`] | [`Builder::map`] | | [`Swimring::open`] | [`MapError`] |
+//! | [`Method`] | [`Builder::method`] | [`Turn`] | [`Map::call`] | [`MapError`] |
+//! | [`Effect`] | [`Builder::effect`] | [`Attempt`] | [`Turn::effect`] | |
+//! | [`Shards`] | [`Builder::shards`] | [`Shard`] | | |
+//! | [`Schedule`] | [`Builder::scheduled_job`] | [`Tick`] | | |
+//!
+//! # If rustls panics in your program
+//!
+//! Swimring enables the feature `ring` of rustls. If your program also enables `aws-lc-rs`, as the default features do, its
+//! own `ClientConfig::builder()` panics: "Could not automatically determine the process-level CryptoProvider". Begin `main`
+//! with `rustls::crypto::aws_lc_rs::default_provider().install_default()`.
 //!
 //! # Features
 //!
@@ -88,9 +95,12 @@
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 #[cfg(feature = "library")]
+pub mod actors;
+#[cfg(feature = "library")]
 mod builder;
 #[cfg(any(feature = "admin", feature = "router"))]
 mod byte_stream;
+pub mod cluster;
 #[doc(hidden)]
 pub mod compat;
 #[cfg(feature = "library")]
@@ -98,11 +108,11 @@ mod environment;
 #[cfg(feature = "front")]
 pub mod front;
 #[cfg(feature = "library")]
-mod live;
-#[cfg(feature = "library")]
 mod modules;
 #[cfg(feature = "library")]
 mod node;
+#[cfg(feature = "library")]
+mod node_handle;
 #[doc(hidden)]
 pub mod proto;
 #[cfg(feature = "router")]
@@ -113,44 +123,52 @@ pub mod router;
 #[cfg(feature = "admin")]
 pub mod server;
 #[cfg(feature = "library")]
+pub mod services;
+#[cfg(feature = "library")]
 #[doc(hidden)]
 pub mod stopping;
 #[cfg(feature = "library-test-kit")]
 pub mod test_kit;
 #[cfg(feature = "library")]
-mod work;
+pub mod values;
+#[cfg(feature = "library")]
+pub mod work;
 
 #[cfg(feature = "library")]
 #[doc(inline)]
 pub use {
+    self::actors::{Activation, Actor, ActorError},
     self::builder::Builder,
-    self::environment::InvalidEnvironment,
-    self::live::{Activation, ActorResult, Live, LiveClient, LiveError, Reply, Subscription, Update, Watcher},
-    self::modules::{arcs, certs, streaming, system, typed},
+    self::modules::{arcs, certs, streaming, system},
     self::node::Swimring,
-    self::work::{InvalidSchedule, Schedule, Shard, Shards, TaskResult, Tick},
-    swimring_proto::shutdown::Unfinished,
-    swimring_runtime::bodies::LongStream,
-    swimring_runtime::calls::CallResponse,
-    swimring_runtime::host::{CallRequest, FenceTooHigh, Gathered, NameLost, NeverReady, StartError, StreamRequest},
-    swimring_runtime::losses::LostMember,
-    swimring_runtime::publisher::RingChange,
-    swimring_runtime::service::{Handler, Request, ServiceError, handler},
-    swimring_runtime::telemetry::journal::Journal,
-    swimring_runtime::work::InvalidWork,
-    swimring_values::map::{
-        Attempt, DeclaredMap, Done, Effect, EffectError, EffectResult, Failed, FailedEffect, Key, MapOf, Queued,
-    },
-    swimring_values::map::{Copies, Encoding, KeyCursor, KeyPage, ListedKey, Map, MapError, Method, Turn, Watch},
-    swimring_values::replica::DroppedTombstones,
-    swimring_values::replica::stored::entries::{Eviction, StoreLimits},
-    swimring_values::store::Store,
+    self::services::{Call, CallError, ServiceOf},
+    self::values::{DeclaredMap, Effect, MapError, MapOf, Method, Store, Turn},
+    self::work::{Schedule, Shard, Shards, Tick},
+    swimring_runtime::host::StartError,
 };
-#[doc(inline)]
+
+// The documentation shows these in their modules, and under their present names.
+#[cfg(feature = "library")]
+#[doc(hidden)]
+pub use self::{
+    actors::{Actor as Live, ActorClient as LiveClient, ActorError as LiveError},
+    actors::{ActorClient, ActorResult, Reply, Subscription, Update, Watcher},
+    cluster::{
+        FenceTooHigh, InvalidEnvironment, Journal, LostMember, NameLost, NeverReady, NodeHandle, RingChange, Unfinished,
+    },
+    modules::typed,
+    services::{CallRequest, CallResponse, Gathered, Handler, Request, ServiceClient, ServiceError},
+    streaming::{LongStream, StreamRequest},
+    values::{Attempt, Done, EffectError, EffectResult, Failed, FailedEffect, Queued},
+    values::{
+        Copies, DroppedTombstones, Encoding, Eviction, Key, KeyCursor, KeyPage, ListedKey, Map, StoreLimits, Watch,
+    },
+    work::{InvalidSchedule, InvalidWork, TaskResult},
+};
+#[doc(hidden)]
 pub use {
+    self::cluster::{Event, Member, Name, NodeId, Preset, Settings, View},
     swimring_forwarder::{Limits, NotExecuted, Outcome, Unknown, Why},
-    swimring_membership::{Event, Member, Name, NodeId, Preset, Settings},
-    swimring_proto::view::View,
 };
 
 #[cfg(feature = "router")]
@@ -168,6 +186,7 @@ pub use {
     self::compat::runtime,
     self::modules::{metrics, trace},
     swimring_runtime::host::{CALL_TIMEOUT, CALL_TIMEOUT_MAX, CALLS_AT_ONCE_MAX, OWNERS_MAX, is_seed},
+    swimring_runtime::service::handler,
     swimring_runtime::transport::stream_limits::{DUPLEX_MAX, LANES, LONG_STREAMS_MAX},
     swimring_values::map::{Declared, KeyFor, MAP_NAME_BYTES_MAX, Undeclared},
 };
@@ -191,7 +210,7 @@ pub mod rdb {
 #[doc = include_str!("../../docs/effects.md")]
 #[doc = include_str!("../../docs/work.md")]
 #[doc = include_str!("../../docs/router.md")]
-#[doc = include_str!("../../docs/live.md")]
+#[doc = include_str!("../../docs/actors.md")]
 struct Pages;
 
 /// Compiles and runs the example in the page about tests.

@@ -25,8 +25,8 @@ use tokio::sync::{broadcast, watch};
 use crate::arcs::ArcEvents;
 use crate::{
     Builder, CallRequest, CallResponse, DeclaredMap, Event, FailedEffect, Gathered, Key, LongStream, LostMember, Map,
-    MapError, MapOf, Member, Name, NameLost, NeverReady, NodeId, RingChange, StartError, StreamRequest, Unfinished,
-    View, Why,
+    MapError, MapOf, Member, Name, NameLost, NeverReady, NodeId, RingChange, ServiceClient, ServiceOf, StartError,
+    StreamRequest, Unfinished, View, Why,
 };
 
 /// A running node of the cluster. Clones are handles to the same node.
@@ -44,6 +44,7 @@ pub struct Swimring {
 /// # Starting and stopping
 impl Swimring {
     /// Configures a node with the identity in this directory. Same as [`Builder::new`].
+    #[doc(hidden)]
     pub fn builder(identity: impl Into<PathBuf>) -> Builder {
         Builder::new(identity)
     }
@@ -84,7 +85,7 @@ impl Swimring {
         self.host.uncordon().await;
     }
 
-    /// Stops this node's [work](Builder::work) and [jobs](Builder::every) permanently, and waits until their tasks have ended. Other
+    /// Stops this node's [work](Builder::shards) and [jobs](Builder::scheduled_job) permanently, and waits until their tasks have ended. Other
     /// members take them over. [`leave`](Self::leave) does this too; call it before that if a job may take longer than the grace period.
     pub async fn stop_work(&self) {
         self.host.work().finish().await;
@@ -126,7 +127,15 @@ impl Swimring {
     }
 }
 
-/// # Calls
+/// # Services
+impl Swimring {
+    /// Calls a service of [`Builder::typed_service`]. This node need not have registered it.
+    pub fn service<A, R>(&self, service: ServiceOf<A, R>) -> ServiceClient<A, R> {
+        ServiceClient { node: self.clone(), service }
+    }
+}
+
+/// # Calls with bytes, to several nodes, and long streams
 impl Swimring {
     /// Runs the call at the owner of its key, which may be this node. Returns exactly one outcome, by the deadline.
     ///
@@ -197,41 +206,12 @@ impl Swimring {
 
 /// # Values
 impl Swimring {
-    /// The map with this name, which all nodes share. It need not be created. Maps are independent of each other and of the
-    /// key-value store.
-    ///
-    /// ```no_run
-    /// use std::time::Duration;
-    /// use serde::{Deserialize, Serialize};
-    /// use swimring::{Copies, Map, Method, Store, Swimring};
-    ///
-    /// #[derive(Default, Serialize, Deserialize)]
-    /// struct Cart {
-    ///     items: Vec<String>,
-    /// }
-    ///
-    /// const ADD: Method<Cart, String, usize> = Method::new("cart.add");
-    ///
-    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-    /// let node = Swimring::builder("a")
-    ///     .store(Store::default())
-    ///     .method(ADD, |cart, item, _| {
-    ///         cart.items.push(item);
-    ///         cart.items.len()
-    ///     })
-    ///     .start()
-    ///     .await?;
-    /// node.ready().await?;
-    /// let carts: Map<str, Cart> = node.map("carts").copies(Copies::Before(1)).expires_after(Duration::from_secs(3_600));
-    /// let count = carts.call(ADD, "user:42", "a book").await?;
-    /// let cart = carts.get("user:42").await?;
-    /// # Ok(())
-    /// # }
-    /// ```
+    /// The earlier form of [`open`](Self::open), for a map that is not declared. Each handle has its own policy.
     ///
     /// # Panics
     /// If the name is empty, longer than 64 bytes (`MAP_NAME_BYTES_MAX`), or `kv`.
     #[track_caller]
+    #[doc(hidden)]
     pub fn map<K: AsRef<[u8]> + ?Sized, V: Serialize + DeserializeOwned>(
         &self,
         name: impl Into<Cow<'static, str>>,
@@ -257,6 +237,8 @@ impl Swimring {
 
     /// The effects and messages that have failed permanently and stay with their values: all, or those with one name. Each member lists at
     /// most 500.
+    ///
+    /// The name `swimring.alarm` selects the alarms of all kinds of actors that no member runs, and `swimring.alarm:KIND` those of one.
     ///
     /// # Errors
     /// If not all owners have answered in time.

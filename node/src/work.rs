@@ -1,4 +1,6 @@
-//! Owned work as applications describe it: shards, of which each runs at one member.
+//! Shards and jobs: work that runs at one member, with failover. `docs/work.md` is the manual.
+//!
+//! Register them with [`Builder::shards`](crate::Builder::shards) and [`Builder::scheduled_job`](crate::Builder::scheduled_job).
 
 use std::any::Any;
 use std::borrow::Cow;
@@ -8,6 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use swimring_runtime::failures;
+#[doc(inline)]
+pub use swimring_runtime::work::InvalidWork;
 use swimring_runtime::work::{Assignment, Runner, WorkSettings};
 use tokio_util::sync::CancellationToken;
 
@@ -17,12 +21,13 @@ use crate::Swimring;
 
 pub(crate) mod jobs;
 mod last_runs;
+mod registering;
 mod schedule;
 
 /// Long enough to finish a batch and save a position, and well within the 30 s that orchestrators give a process to end.
 pub(crate) const STOP_WITHIN: Duration = Duration::from_secs(10);
 
-/// Names one kind of work, and says into how many shards it is divided. See [`Builder::work`](crate::Builder::work).
+/// Names one kind of work, and says into how many shards it is divided. See [`Builder::shards`](crate::Builder::shards).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Shards {
     name: Cow<'static, str>,

@@ -20,7 +20,9 @@ use axum::extract::{Path, State};
 use axum::response::{Html, Response};
 use axum::routing::get;
 use serde::{Deserialize, Serialize};
-use swimring::{Builder, Map, Method, Turn};
+use swimring::{Builder, DeclaredMap, MapOf, Method, Turn};
+
+const ROOMS: MapOf<str, Room> = MapOf::new("rooms").expires_after(Duration::from_secs(86_400));
 
 /// A reader that is further behind misses lines.
 const LINES_KEPT: usize = 200;
@@ -60,7 +62,7 @@ impl Room {
 }
 
 async fn chat(
-    rooms: Map<str, Room>,
+    rooms: DeclaredMap<str, Room>,
     room: String,
     mut seen: u64,
     mut socket: WebSocket,
@@ -82,7 +84,7 @@ async fn chat(
 }
 
 async fn join(
-    State(rooms): State<Map<str, Room>>,
+    State(rooms): State<DeclaredMap<str, Room>>,
     Path((room, seen)): Path<(String, u64)>,
     upgrade: WebSocketUpgrade,
 ) -> Response {
@@ -99,9 +101,10 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let addresses = [3_001, 3_002, 3_003].map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
     let listener = tokio::net::TcpListener::bind(&addresses[..]).await;
     let listener = listener.map_err(|error| format!("cannot listen on any of {addresses:?}: {error}"))?;
-    let node = Builder::from_env()?.method(SAY, Room::say).reading_method(SINCE, Room::since).start().await?;
+    let node =
+        Builder::from_env()?.map(ROOMS).method(SAY, Room::say).reading_method(SINCE, Room::since).start().await?;
     node.ready().await?;
-    let rooms = node.map("rooms").expires_after(Duration::from_secs(86_400)).timeout(Duration::from_secs(30));
+    let rooms = node.open(ROOMS).timeout(Duration::from_secs(30));
     let routes =
         Router::new().route("/", get(Html(include_str!("page.html")))).route("/rooms/{room}/{seen}", get(join));
     println!("http://{}/", listener.local_addr()?);

@@ -4,7 +4,8 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use swimring::{Builder, Effect, Failed, MapOf, Method, Turn};
+use swimring::values::Failed;
+use swimring::{Builder, Effect, MapOf, Method, Turn};
 
 use crate::payments::Payments;
 

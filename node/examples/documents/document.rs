@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use rusqlite::Connection;
 use serde::{Deserialize, Serialize};
-use swimring::{Activation, Live};
+use swimring::{Activation, Actor};
 
-pub(crate) const DOCUMENTS: Live<Command, Vec<Line>, Line> = Live::new("documents").idle_after(Duration::from_secs(60));
+pub(crate) const DOCUMENTS: Actor<Command, Vec<Line>, Line> =
+    Actor::new("documents").idle_after(Duration::from_secs(60));
 pub(crate) const SCHEMA: &str =
     "CREATE TABLE IF NOT EXISTS documents (name TEXT PRIMARY KEY, text TEXT, fence INTEGER)";
 const LOAD: &str =
@@ -36,15 +37,15 @@ pub(crate) trait Database {
 }
 
 pub(crate) async fn document(
-    mut live: Activation<Command, Vec<Line>, Line>,
+    mut actor: Activation<Command, Vec<Line>, Line>,
     database: impl Database,
 ) -> Result<(), Failure> {
-    let name = String::from_utf8(live.key().into())?;
-    let fence = live.fence() as i64;
+    let name = String::from_utf8(actor.key().into())?;
+    let fence = actor.fence() as i64;
     let (text, highest): (String, i64) =
         database.run(|db| db.query_row(LOAD, (&name, fence), |row| row.try_into())).await?;
     if highest > fence {
-        live.node().raise_fences_above(highest as u64).await?;
+        actor.node().raise_fences_above(highest as u64).await?;
         return Err("another task has a higher fence".into());
     }
     let mut lines: Vec<String> = text.split_inclusive('\n').map(String::from).collect();
@@ -58,12 +59,12 @@ pub(crate) async fn document(
                 is_saved = true;
                 each_second.reset();
             }
-            next = live.next() => match next {
+            next = actor.next() => match next {
                 Some((Command::Read, reply)) => reply.send(&(0..lines.len()).map(|number| read(&lines, number)).collect()),
                 Some((Command::Write(line), reply)) => {
                     let change = write(&mut lines, line);
                     is_saved = false;
-                    live.publish(&change);
+                    actor.publish(&change);
                     reply.send(&vec![change]);
                 }
                 None if is_saved => return Ok(()),

@@ -1,4 +1,4 @@
-//! An editor for shared documents, over WebSockets and SQLite. docs/live.md has the commands that run it.
+//! An editor for shared documents, over WebSockets and SQLite. docs/actors.md has the commands that run it.
 
 use std::sync::{Arc, Mutex};
 
@@ -24,7 +24,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let connection = Connection::open("documents.sqlite")?;
     connection.execute_batch(SCHEMA)?;
     let database = Arc::new(Mutex::new(connection));
-    let node = Builder::from_env()?.actors(DOCUMENTS, |live| document(live, database)).start().await?;
+    let node = Builder::from_env()?.actors(DOCUMENTS, |actor| document(actor, database)).start().await?;
     println!("http://{}", listener.local_addr()?);
     Ok(swimring::serve(listener, editor::router(node.clone()), &node).await?)
 }

@@ -12,7 +12,7 @@ use hyper_util::service::TowerToHyperService;
 use rusqlite::Connection;
 use swimring::membership::Rng;
 use swimring::test_kit::{self, Sim};
-use swimring::{Builder, LiveError};
+use swimring::{ActorError, Builder};
 use tokio::time::sleep;
 
 use crate::document::{Command, DOCUMENTS, Database, Line, SCHEMA, document};
@@ -45,7 +45,7 @@ impl SlowDatabase {
         connection.execute_batch(&format!("{SCHEMA}; {AUDIT}")).unwrap();
         let database = Self { connection: Arc::new(connection.into()), random: Arc::new(sim.random().into()) };
         let shared = database.clone();
-        let task = move |live| document(live, shared);
+        let task = move |actor| document(actor, shared);
         sim.start_for(plan, move |builder: Builder| builder.actors(DOCUMENTS, task.clone()).start()).await;
         database
     }
@@ -57,13 +57,13 @@ impl SlowDatabase {
 }
 
 /// `None` if the node that has sent it has ended.
-async fn append(sim: &Sim, name: &'static str, text: String) -> Option<Result<Vec<Line>, LiveError>> {
+async fn append(sim: &Sim, name: &'static str, text: String) -> Option<Result<Vec<Line>, ActorError>> {
     let command = Command::Write(Line { number: usize::MAX, text });
     sim.request(async move |node| node.actors(DOCUMENTS).call(name, &command).await).await
 }
 
 /// Plays a plan while two clients append to each document. Returns the acknowledged lines, and the failures.
-async fn edit_during(sim: &Sim, plan: &str) -> (Vec<String>, Vec<Option<LiveError>>) {
+async fn edit_during(sim: &Sim, plan: &str) -> (Vec<String>, Vec<Option<ActorError>>) {
     let is_over = Cell::new(false);
     let acknowledged = RefCell::new(Vec::new());
     let failures = RefCell::new(Vec::new());

@@ -1,7 +1,7 @@
 //! The front door: any node takes HTTP requests and WebSockets, and proxies them to the right instance of an application.
 //!
 //! ```no_run
-//! use swimring::Swimring;
+//! use swimring::Builder;
 //! use swimring::front::{Front, FrontListener, FrontSettings};
 //! use tokio_util::sync::CancellationToken;
 //!
@@ -9,7 +9,7 @@
 //! let mut settings = FrontSettings::default();
 //! settings.app = Some("127.0.0.1:3000".parse()?);
 //! settings.keys = vec!["path:2".parse()?];
-//! let (builder, front) = Front::attach(Swimring::builder("a"), settings);
+//! let (builder, front) = Front::attach(Builder::new("a"), settings);
 //! let node = builder.start().await?;
 //! let door = front.start(&node);
 //! let closing = CancellationToken::new();

@@ -127,7 +127,7 @@ impl AtOwner {
         Self { drain: drain.min(DRAIN_MAX), ..self }
     }
 
-    /// Runs each request at the member that runs its key's shard of the [work](Builder::work) with this name. During a handover, requests
+    /// Runs each request at the member that runs its key's shard of the [work](Builder::shards) with this name. During a handover, requests
     /// wait until the next task has started. Each member with that work has to register this service.
     #[must_use]
     pub fn on_shards(self, work: &str) -> Self {

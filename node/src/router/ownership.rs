@@ -138,7 +138,7 @@ impl Owned {
 
     /// Waits until another node may have owned the key since this request began, or this node has ended. Drop the key's state then.
     ///
-    /// The next owner does not wait, so it is too late to save. [`Builder::live`](crate::Builder::live) has a handover.
+    /// The next owner does not wait, so it is too late to save. [`Builder::actors`](crate::Builder::actors) has a handover.
     pub async fn moved(&self) {
         match &self.shard {
             Some(shard) => shard.stopping.cancelled().await,

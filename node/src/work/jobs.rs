@@ -27,7 +27,7 @@ const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// How much of an error the record keeps.
 const ERROR_CHARS_MAX: usize = 300;
 
-/// One run of a job. See [`Builder::every`](crate::Builder::every).
+/// One run of a job. See [`Builder::scheduled_job`](crate::Builder::scheduled_job).
 #[derive(Clone)]
 pub struct Tick {
     due: Duration,

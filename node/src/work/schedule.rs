@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use swimring_runtime::work::times::{Times, exact_time};
 
-/// When a job runs, and for how long it may. See [`Builder::job`](crate::Builder::job).
+/// When a job runs, and for how long it may. See [`Builder::scheduled_job`](crate::Builder::scheduled_job).
 ///
 /// ```
 /// # use std::time::Duration;

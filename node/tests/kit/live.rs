@@ -15,7 +15,9 @@ use tokio::time::{sleep, timeout};
 use crate::key_of;
 
 mod alarms;
+mod bursts;
 mod changed_types;
+mod fidelity;
 mod troubles;
 
 const SECOND: Duration = Duration::from_secs(1);

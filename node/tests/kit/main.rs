@@ -35,6 +35,7 @@ mod roles;
 mod rollouts;
 mod router;
 mod saving;
+mod services;
 mod set_aside;
 mod sharing;
 mod silent_streams;

@@ -13,28 +13,11 @@ mod ledger;
 mod requests;
 mod rows;
 
-/// A cell that does not keep its promise yet. The guarantees list it among the known violations.
-struct KnownFault {
-    row: &'static str,
-    event: Event,
-    /// A part of the complaint. Any other one still fails the test.
-    symptom: &'static str,
-}
-
-const KNOWN_FAULTS: &[KnownFault] = &[
-    KnownFault { row: "actor", event: Event::Burst, symptom: "MailboxFull" },
-];
-
 fn run_column(event: Event, mode: Mode, seed: u64) {
     crate::seeds([seed]).run(async |sim| {
         let cluster = Cluster::start(&sim, mode, event).await;
         let column = event.play(&cluster).await;
-        let mut complaints = cluster.check(&column).await;
-        for known in KNOWN_FAULTS.iter().filter(|known| known.event == event) {
-            let count = complaints.len();
-            complaints.retain(|complaint| complaint.row != known.row || !complaint.text.contains(known.symptom));
-            assert!(complaints.len() < count, "{} holds now: remove it from the known faults", known.row);
-        }
+        let complaints = cluster.check(&column).await;
         assert!(complaints.is_empty(), "{event:?} during {:?}: {complaints:#?}", column.during);
     });
 }

@@ -76,8 +76,7 @@ pub enum Copies {
 }
 
 /// Values by key, kept in the memory of the cluster. Each key has one owner, which runs its operations one after the other. When
-/// nodes join, leave or crash, the values follow their keys. `Swimring::open` returns the handle of a [declared](MapOf) map, and
-/// `Swimring::map` one for a name.
+/// nodes join, leave or crash, the values follow their keys. `Swimring::open` returns the handle of a [declared](MapOf) map.
 ///
 /// Keys are bytes or text, and lie at the same node as the calls with that key. Values are serde types, stored with their field
 /// names, so that a type can gain and lose fields ([`Encoding`]).
@@ -113,6 +112,7 @@ impl Values {
 }
 
 /// The policy of a map that is not declared. If the owner of a key has [declared](MapOf) the map, its policy applies instead.
+#[doc(hidden)]
 impl<K: AsRef<[u8]> + ?Sized, V: Serialize + DeserializeOwned> Map<K, V> {
     /// How many copies the values get that are written through this handle. Default: [`Copies::Before(1)`](Copies::Before).
     #[must_use]
@@ -222,7 +222,7 @@ impl<K: KeyFor<Handle> + ?Sized, V: Serialize + DeserializeOwned, Handle> Map<K,
         Ok(found(&self.raw.send(&key.key_bytes(), Action::Remove).await?)?.map(|(value, _)| value))
     }
 
-    /// Lets a value expire as if this handle had just written it, see [`expires_after`](Self::expires_after). It gets a new version.
+    /// Lets a value expire as if this handle had just written it, see [`expires_after`](MapOf::expires_after). It gets a new version.
     /// Returns whether there is a value.
     ///
     /// # Errors

@@ -3,7 +3,7 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use swimring::test_kit::incident::player::Stage;
-use swimring::{Activation, Builder, Copies, Effect, Live, MapOf, Method, Shard, Shards, Tick};
+use swimring::{Activation, Actor, Builder, Copies, Effect, MapOf, Method, Shard, Shards, Tick};
 use tokio::time::sleep;
 
 use super::history::{NEVER, Run, Task, mark};
@@ -21,7 +21,7 @@ pub(super) const BOOK: Method<String, usize, String> = Method::new("book");
 /// Also takes the key to which it sends a message.
 pub(super) const ORDER: Method<String, (usize, String), String> = Method::new("order");
 pub(super) const TICK: Method<u64, (), ()> = Method::new("tick");
-pub(super) const TASKS: Live<(), ()> = Live::new("tasks-of-keys");
+pub(super) const TASKS: Actor<(), ()> = Actor::new("tasks-of-keys");
 const RECEIVE: Method<String, usize, ()> = Method::new("receive");
 const SHIP: Effect<String, usize> = Effect::new("ship");
 

@@ -4,7 +4,7 @@ use super::work::HANDOVER_MAX_S;
 use super::{Problem, Severity, Survey, duration, kinds, names, problem};
 use crate::member_report::{ActorTrouble, LiveReport, MemberReport, TroubleKind};
 
-/// A member whose first loads take so long stops a deploy. They would fail only after `Live::load_within`.
+/// A member whose first loads take so long stops a deploy. They would fail only after `Actor::load_within`.
 const FIRST_LOAD_MAX_S: u64 = 2;
 
 impl Survey {
@@ -101,7 +101,7 @@ fn problems_of(member: &str, live: &LiveReport) -> Vec<Problem> {
             warn(
                 kinds::LIVE_WAITING,
                 text,
-                "all turns to load are taken. Check the database, or raise `Live::at_once`",
+                "all turns to load are taken. Check the database, or raise `Actor::at_once`",
             );
         } else {
             warn(
@@ -116,7 +116,7 @@ fn problems_of(member: &str, live: &LiveReport) -> Vec<Problem> {
         warn(
             kinds::LIVE_FULL,
             text,
-            "it refuses commands for further keys. Add members, raise `Live::at_most`, or lower `Live::idle_after`",
+            "it refuses commands for further keys. Add members, raise `Actor::at_most`, or lower `Actor::idle_after`",
         );
     }
     found

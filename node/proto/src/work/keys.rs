@@ -20,7 +20,7 @@ pub use self::plan::starts_tasks;
 use self::table::{Stage, Table};
 pub use self::turns::Ended;
 use super::fences::Fences;
-use super::mailbox::{ActorId, Mailbox, Next, Overload, Posted};
+use super::mailbox::{ActorId, Capacity, Mailbox, Next, Overload, Posted};
 use super::takeover::{Interruption, Liveness, Takeover};
 use crate::member_report::LiveReport;
 use crate::view::View;
@@ -35,6 +35,11 @@ const OVERDUE_AFTER: Duration = Duration::from_secs(1);
 
 /// A task that has not asked for its next letter for so long is reported.
 const STUCK_AFTER: Duration = Duration::from_secs(30);
+
+/// The service for the calls and streams of the actors with this name.
+pub fn service_of(name: &str) -> String {
+    [name, ".live"].concat()
+}
 
 /// A key with its hash, which makes comparisons quick.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -60,12 +65,12 @@ pub struct TaskId {
     pub fence: u64,
 }
 
-/// `swimring::Live` documents the fields.
+/// `swimring::Actor` documents the fields.
 #[derive(Copy, Clone, Debug)]
 #[expect(missing_docs, clippy::exhaustive_structs, reason = "only the packages of Swimring use it")]
 pub struct TaskLimits {
     pub tasks: usize,
-    pub mailbox: usize,
+    pub mailbox: Capacity,
     pub at_once: usize,
     pub idle_after: Duration,
     pub load_within: Duration,
@@ -89,11 +94,11 @@ pub enum Action {
 #[derive(Copy, Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[expect(missing_docs, clippy::exhaustive_enums, reason = "only the packages of Swimring use it")]
 pub enum Abort {
-    #[error("it has not asked for its first command within `Live::load_within`")]
+    #[error("it has not asked for its first command within `Actor::load_within`")]
     SlowLoad,
-    #[error("it has not asked for its next command within `Live::command_within`")]
+    #[error("it has not asked for its next command within `Actor::command_within`")]
     Hung,
-    #[error("it has not ended within `Live::stop_within`")]
+    #[error("it has not ended within `Actor::stop_within`")]
     SlowStop,
     #[error("its node was paused, or has lost its majority")]
     LeaseLost,

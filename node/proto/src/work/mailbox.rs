@@ -7,8 +7,28 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use swimring_membership::Instant;
 
-/// The pace follows about so many commands.
-const PACE_WINDOW: u32 = 8;
+/// The pace follows at least so many commands.
+const PACE_WINDOW_MIN: u32 = 8;
+/// It follows one for so many that wait, or a single pause of the thread would refuse the rest of a burst.
+const WAITING_PER_WINDOW: usize = 16;
+/// The default limit of a mailbox.
+const BYTES_MAX: usize = 64 << 20;
+/// By default, so many letters fit whatever their size.
+const LETTERS_MIN: usize = 256;
+/// What a letter and its waiting call take besides the command, in bytes.
+const LETTER_BYTES: usize = 1_024;
+/// A forwarded letter occupies one of the 4,096 calls that its peer may have here. One actor must not take them all.
+const FORWARDED_MAX: u32 = 1_024;
+
+/// How much a mailbox holds.
+#[derive(Copy, Clone, PartialEq, Eq, Debug)]
+#[expect(clippy::exhaustive_enums, reason = "only the packages of Swimring use it")]
+pub enum Capacity {
+    /// The default: what fits into its memory.
+    Memory,
+    /// The application's limit.
+    Commands(usize),
+}
 
 /// Names one actor of the cluster.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -36,6 +56,10 @@ pub trait Posted {
     fn reply_by(&self) -> Instant;
     /// Whether its sender is another task.
     fn is_from_actor(&self) -> bool;
+    /// Whether it is a call from another node.
+    fn is_forwarded(&self) -> bool;
+    /// The size of its command.
+    fn bytes(&self) -> usize;
 }
 
 /// Why a mailbox takes no further letter.
@@ -46,6 +70,8 @@ pub enum Overload {
     Full,
     /// At its present pace, the task would reply too late.
     Behind,
+    /// The letter has to wait at the node of its sender, which sends it again.
+    Deferred,
 }
 
 /// The first letter of a mailbox.
@@ -62,6 +88,9 @@ pub enum Next<L> {
 #[derive(Debug)]
 pub struct Mailbox<L> {
     letters: VecDeque<L>,
+    /// Of their commands.
+    bytes: usize,
+    forwarded: u32,
     activity: Activity,
     /// A moving average of the time for a command, since the task last had nothing to do.
     pace: Duration,
@@ -86,7 +115,15 @@ enum Activity {
 impl<L> Default for Mailbox<L> {
     fn default() -> Self {
         let letters = VecDeque::with_capacity(1);
-        Self { letters, activity: Activity::Idle, pace: Duration::ZERO, waker: None, callees: Vec::new() }
+        Self {
+            letters,
+            bytes: 0,
+            forwarded: 0,
+            activity: Activity::Idle,
+            pace: Duration::ZERO,
+            waker: None,
+            callees: Vec::new(),
+        }
     }
 }
 
@@ -95,17 +132,22 @@ impl<L: Posted> Mailbox<L> {
     ///
     /// # Errors
     /// If the task has too much to do. The letter is dropped then.
-    pub fn push(&mut self, now: Instant, letter: L, limit: usize) -> Result<(), Overload> {
+    pub fn push(&mut self, now: Instant, letter: L, capacity: Capacity) -> Result<(), Overload> {
         while self.letters.front().is_some_and(L::is_stale) {
-            self.letters.pop_front();
+            self.pop();
         }
-        if self.letters.len() >= limit {
+        if self.is_full(capacity) {
             return Err(Overload::Full);
         }
         let commands = u32::try_from(self.letters.len() + 1).unwrap_or(u32::MAX);
         if self.pace.saturating_mul(commands) > letter.reply_by().since(now) {
             return Err(Overload::Behind);
         }
+        if capacity == Capacity::Memory && letter.is_forwarded() && self.forwarded >= FORWARDED_MAX {
+            return Err(Overload::Deferred);
+        }
+        self.bytes += letter.bytes();
+        self.forwarded += u32::from(letter.is_forwarded());
         self.letters.push_back(letter);
         if matches!(self.activity, Activity::Idle) {
             self.activity = Activity::Expected { since: now };
@@ -113,12 +155,29 @@ impl<L: Posted> Mailbox<L> {
         Ok(())
     }
 
+    fn is_full(&self, capacity: Capacity) -> bool {
+        let count = self.letters.len();
+        match capacity {
+            Capacity::Memory => count >= LETTERS_MIN && self.bytes + count * LETTER_BYTES >= BYTES_MAX,
+            Capacity::Commands(limit) => count >= limit,
+        }
+    }
+
+    fn pop(&mut self) -> Option<L> {
+        let letter = self.letters.pop_front()?;
+        self.bytes -= letter.bytes();
+        self.forwarded -= u32::from(letter.is_forwarded());
+        Some(letter)
+    }
+
     /// The task has finished its last command, and asks for the next one.
     pub fn poll(&mut self, now: Instant, waker: &Waker) -> Poll<Next<L>> {
         if let Activity::Handling { since, .. } = self.activity {
-            self.pace = (self.pace * (PACE_WINDOW - 1) + now.since(since)) / PACE_WINDOW;
+            let window =
+                PACE_WINDOW_MIN.max((self.letters.len().saturating_sub(LETTERS_MIN) / WAITING_PER_WINDOW) as u32);
+            self.pace = (self.pace * (window - 1) + now.since(since)) / window;
         }
-        let Some(letter) = self.letters.pop_front() else {
+        let Some(letter) = self.pop() else {
             self.wait(waker);
             return Poll::Pending;
         };
@@ -139,6 +198,7 @@ impl<L> Mailbox<L> {
     /// The task has nothing to do until it is woken.
     pub(super) fn wait(&mut self, waker: &Waker) {
         self.forget_activity();
+        self.letters.shrink_to(LETTERS_MIN);
         self.waker = Some(waker.clone());
     }
 
@@ -156,6 +216,8 @@ impl<L> Mailbox<L> {
 
     /// Removes all letters.
     pub fn take_letters(&mut self) -> Vec<L> {
+        self.bytes = 0;
+        self.forwarded = 0;
         self.letters.drain(..).collect()
     }
 
@@ -222,6 +284,14 @@ mod tests {
         fn is_from_actor(&self) -> bool {
             false
         }
+
+        fn is_forwarded(&self) -> bool {
+            false
+        }
+
+        fn bytes(&self) -> usize {
+            15 * LETTER_BYTES
+        }
     }
 
     fn at(second: u64) -> Instant {
@@ -232,7 +302,7 @@ mod tests {
     fn slow_mailbox() -> Mailbox<Instant> {
         let mut mailbox = Mailbox::default();
         for second in 0..=30 {
-            mailbox.push(at(second), at(100), 10).unwrap();
+            mailbox.push(at(second), at(100), Capacity::Commands(10)).unwrap();
             assert!(mailbox.poll(at(second), Waker::noop()).is_ready());
         }
         mailbox
@@ -241,7 +311,7 @@ mod tests {
     #[test]
     fn a_slow_task_gets_only_the_letters_that_it_can_answer_in_time() {
         let mut mailbox = slow_mailbox();
-        let pushed = [33, 33, 33, 33, 40].map(|deadline| mailbox.push(at(30), at(deadline), 10));
+        let pushed = [33, 33, 33, 33, 40].map(|deadline| mailbox.push(at(30), at(deadline), Capacity::Commands(10)));
         assert_eq!(pushed, [Ok(()), Ok(()), Ok(()), Err(Overload::Behind), Ok(())]);
         let taken = [31, 32, 33, 33].map(|second| mailbox.poll(at(second), Waker::noop()));
         let expected = [Next::InTime(at(33)), Next::InTime(at(33)), Next::Late(at(33)), Next::InTime(at(40))];
@@ -252,7 +322,18 @@ mod tests {
     fn a_task_that_has_caught_up_takes_a_burst() {
         let mut mailbox = slow_mailbox();
         assert!(mailbox.poll(at(31), Waker::noop()).is_pending());
-        assert!((0..10).all(|_| mailbox.push(at(31), at(32), 10).is_ok()));
+        assert!((0..10).all(|_| mailbox.push(at(31), at(32), Capacity::Commands(10)).is_ok()));
+    }
+
+    #[test]
+    fn by_default_memory_is_the_limit_and_one_slow_command_refuses_no_others() {
+        let mut mailbox = Mailbox::default();
+        while mailbox.push(at(0), at(15), Capacity::Memory).is_ok() {}
+        assert_eq!(mailbox.letters.len(), 4_096);
+        for now in [at(0), at(0) + SECOND / 2] {
+            assert!(mailbox.poll(now, Waker::noop()).is_ready());
+            assert_eq!(mailbox.push(now, at(15), Capacity::Memory), Ok(()));
+        }
     }
 
     #[test]

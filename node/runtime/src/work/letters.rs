@@ -61,6 +61,9 @@ pub struct Letter {
     pub deadline: Instant,
     pub reply_by: Instant,
     pub is_from_actor: bool,
+    pub is_forwarded: bool,
+    /// Of its trace.
+    pub context: Bytes,
     pub ticket: Ticket,
     pub reply: oneshot::Sender<Result<Vec<u8>, Verdict>>,
     /// Gets what the task publishes from this command on.
@@ -89,6 +92,14 @@ impl Posted for Letter {
 
     fn is_from_actor(&self) -> bool {
         self.is_from_actor
+    }
+
+    fn is_forwarded(&self) -> bool {
+        self.is_forwarded
+    }
+
+    fn bytes(&self) -> usize {
+        self.body.len()
     }
 }
 
@@ -135,6 +146,7 @@ impl From<Overload> for Verdict {
         match overload {
             Overload::Full => Self::MailboxFull,
             Overload::Behind => Self::Busy,
+            Overload::Deferred => Self::Moved,
         }
     }
 }

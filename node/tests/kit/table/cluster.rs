@@ -57,12 +57,6 @@ pub(super) fn number_of(node: &Swimring) -> usize {
     node.name().as_str()[1..].parse().expect("the kit names its nodes n0, n1 and so on")
 }
 
-#[derive(Debug)]
-pub(super) struct Complaint {
-    pub(super) row: &'static str,
-    pub(super) text: String,
-}
-
 pub(super) struct Cluster {
     pub(super) sim: Sim,
     pub(super) mode: Mode,
@@ -167,20 +161,19 @@ impl Cluster {
         let stopped = Stop { finish_requests, ..Stop::new(StopPolicy::after_values(GRACE)) }.run(&instance.node).await;
         let took = self.sim.elapsed() - began;
         if !stopped.is_handed_over || !stopped.unfinished.is_over() || took > STOPS_WITHIN {
-            self.bad_stops.lock().push(format!("n{number} took {took:?}: {stopped:?}"));
+            self.bad_stops.lock().push(format!("the shutdown of n{number} took {took:?}: {stopped:?}"));
         }
     }
 
-    pub(super) async fn check(&self, column: &Column) -> Vec<Complaint> {
+    pub(super) async fn check(&self, column: &Column) -> Vec<String> {
         self.set_load(false);
         sleep(rows::TIMER_AFTER + 3 * SECOND).await;
-        let bad_stops = std::mem::take(&mut *self.bad_stops.lock());
-        let mut complaints = Vec::from_iter(bad_stops.into_iter().map(|text| Complaint { row: "shutdown", text }));
+        let mut complaints = std::mem::take(&mut *self.bad_stops.lock());
         for (row, requests) in &self.rows {
             let mut verdicts = row.check(column, &requests.acknowledged()).await;
             verdicts.extend(requests.check(column, row.needs_store()));
             let texts = verdicts.into_iter().filter_map(Result::err);
-            complaints.extend(texts.map(|text| Complaint { row: row.name(), text }));
+            complaints.extend(texts.map(|text| format!("{}: {text}", row.name())));
         }
         complaints
     }

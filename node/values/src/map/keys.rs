@@ -216,6 +216,24 @@ impl<K: KeyFor<Handle> + ?Sized, V: Serialize + DeserializeOwned, Handle> Map<K,
         })
     }
 
+    /// The keys of all [pages](Self::keys), in no particular order.
+    ///
+    /// # Errors
+    /// See [`keys`](Self::keys).
+    pub async fn all_keys(&self) -> Result<Vec<K::Owned>, MapError>
+    where
+        K: ListedKey,
+    {
+        let mut keys = Vec::new();
+        let mut next = Some(KeyCursor::default());
+        while let Some(from) = next {
+            let page = self.keys(from).await?;
+            keys.extend(page.keys);
+            next = page.next;
+        }
+        Ok(keys)
+    }
+
     /// Stores all values as this build and this handle would write them, and keeps their expiry. Returns how many have changed. It is
     /// safe under load. Use it to give field names to the values of 0.1.1, or before you drop the `alias` of a field.
     ///

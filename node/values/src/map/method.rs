@@ -68,6 +68,7 @@ impl<K: KeyFor<Handle> + ?Sized, V: Serialize + DeserializeOwned, Handle> Map<K,
     ///
     /// # Errors
     /// [`MapError::UnknownFunction`] if the owner has no function with this name. Otherwise see [`put`](Self::put).
+    #[doc(hidden)]
     pub async fn update<A: Serialize + ?Sized, R: DeserializeOwned>(
         &self,
         function: &str,

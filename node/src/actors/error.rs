@@ -12,18 +12,18 @@ use crate::{MapError, Why};
 /// The response has no texts of the application.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
-pub enum LiveError {
+pub enum ActorError {
     /// The task has failed before it asked for a command, with this error.
     #[error("not executed: the task has failed to start: {0}")]
     NotStarted(String),
     /// No task has taken the command before the timeout.
     #[error("not executed: no task takes commands for this key or shard now; `swimring status` says why")]
     NoTask,
-    /// See [`Live::mailbox`](crate::Live::mailbox).
-    #[error("not executed: the task's mailbox is full (`Live::mailbox`)")]
+    /// See [`Actor::mailbox`](crate::Actor::mailbox).
+    #[error("not executed: the task's mailbox is full (`Actor::mailbox`)")]
     MailboxFull,
-    /// See [`Live::at_most`](crate::Live::at_most).
-    #[error("not executed: the owner has reached its limit of tasks (`Live::at_most`)")]
+    /// See [`Actor::at_most`](crate::Actor::at_most).
+    #[error("not executed: the owner has reached its limit of tasks (`Actor::at_most`)")]
     TooManyTasks,
     /// The command cannot be sent, or its owner cannot decode it.
     #[error("not executed: {0}")]
@@ -51,7 +51,7 @@ pub enum LiveError {
     Alarm(#[source] MapError),
 }
 
-impl LiveError {
+impl ActorError {
     /// Whether the command has certainly had no effect. One that must not run twice may be repeated only then.
     pub fn is_not_executed(&self) -> bool {
         match self {
@@ -79,52 +79,19 @@ impl LiveError {
 
 #[cfg(any(feature = "router", feature = "admin"))]
 mod response {
-    use axum::http::StatusCode;
-    use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE, RETRY_AFTER};
-    use axum::response::{IntoResponse, Response};
+    use swimring_runtime::responses::{IntoResponse, Problem, Response};
 
-    use super::{CallError, LiveError, Why};
-
-    impl LiveError {
-        /// The status, a word for programs, and a sentence for people.
-        fn describe(&self) -> (StatusCode, &'static str, &'static str) {
-            match self {
-                _ if !self.is_not_executed() => {
-                    (StatusCode::BAD_GATEWAY, "no_answer", "The command may have run, and has no valid reply.")
-                }
-                Self::Call(CallError::NotExecuted(proof)) if matches!(proof.why(), Why::Invalid(_)) => {
-                    (StatusCode::BAD_REQUEST, "invalid", "The key is empty, or the key or the command is too long.")
-                }
-                Self::Invalid(_) => (
-                    StatusCode::INTERNAL_SERVER_ERROR,
-                    "unknown_command",
-                    "The application does not know this command.",
-                ),
-                Self::Refused(_) => (StatusCode::CONFLICT, "refused", "The application has refused the command."),
-                Self::Busy | Self::MailboxFull | Self::TooManyTasks => {
-                    (StatusCode::SERVICE_UNAVAILABLE, "busy", "The application is too busy at the moment.")
-                }
-                _ => {
-                    (StatusCode::SERVICE_UNAVAILABLE, "unavailable", "The application is not available at the moment.")
-                }
-            }
-        }
-    }
-
-    impl IntoResponse for LiveError {
+    impl IntoResponse for super::ActorError {
         fn into_response(self) -> Response {
-            let (status, kind, detail) = self.describe();
-            let problem = serde_json::json!({
-                "status": status.as_u16(),
-                "title": status.canonical_reason(),
-                "detail": detail,
-                "kind": kind,
-                "outcome": if self.is_not_executed() { "not_executed" } else { "unknown" },
-            });
-            let headers = [(CONTENT_TYPE, "application/problem+json"), (CACHE_CONTROL, "no-store")];
-            let retry = (status == StatusCode::SERVICE_UNAVAILABLE).then_some([(RETRY_AFTER, "1")]);
-            // A layer can log the error.
-            (status, headers, retry, axum::Extension(self), format!("{problem}\n")).into_response()
+            let problem = match &self {
+                _ if !self.is_not_executed() => Problem::NoAnswer,
+                Self::Call(error) => Problem::of_call(error),
+                Self::Invalid(_) => Problem::UnknownCommand,
+                Self::Refused(_) => Problem::Refused,
+                Self::Busy | Self::MailboxFull | Self::TooManyTasks => Problem::Busy,
+                _ => Problem::Unavailable,
+            };
+            problem.respond(self)
         }
     }
 }

@@ -8,13 +8,13 @@ use swimring_proto::work::keys::starts_tasks;
 use swimring_proto::work::mailbox::{ActorId, Subject};
 use swimring_runtime::calls::CallOptions;
 use swimring_runtime::typed::CallError;
-use swimring_runtime::typed::format::Format;
+use swimring_runtime::typed::format::{BY_POSITION, Format};
 use swimring_runtime::work::letters::{Envelope, RequestHead, Verdict, enclose, open};
 use swimring_runtime::work::shards::{ShardId, Wanted};
 
 use super::cycles::Waiting;
 use super::frames::{self, FrameReader, FrameWriter};
-use super::{LiveError, service_of};
+use super::{ActorError, service_of};
 use crate::forwarder::wire::Scope;
 use crate::{NodeId, NotExecuted, StreamRequest, Swimring, Unknown};
 
@@ -32,12 +32,14 @@ pub(super) struct Route<'a> {
     pub(super) format: Format,
     pub(super) timeout: Duration,
     pub(super) not_before: Option<Duration>,
+    /// Whether the command is sent again while the actor has too much to do.
+    pub(super) waits_for_room: bool,
 }
 
 /// Encodes a command.
-pub(super) trait Encode: Fn(Format) -> Result<Vec<u8>, LiveError> {}
+pub(super) trait Encode: Fn(Format) -> Result<Vec<u8>, ActorError> {}
 
-impl<F: Fn(Format) -> Result<Vec<u8>, LiveError>> Encode for F {}
+impl<F: Fn(Format) -> Result<Vec<u8>, ActorError>> Encode for F {}
 
 /// An actor's reply.
 pub(super) struct Replied {
@@ -64,7 +66,16 @@ struct Attempt {
 
 impl<'a> Route<'a> {
     pub(super) fn new(node: &'a Swimring, name: &'a str, has_shards: bool, wanted: Wanted<'a>) -> Self {
-        Self { node, name, has_shards, wanted, format: Format::Named, timeout: TIMEOUT, not_before: None }
+        Self {
+            node,
+            name,
+            has_shards,
+            wanted,
+            format: Format::Named,
+            timeout: TIMEOUT,
+            not_before: None,
+            waits_for_room: false,
+        }
     }
 
     pub(super) fn to_actor(node: &'a Swimring, actor: &'a ActorId) -> Self {
@@ -74,12 +85,12 @@ impl<'a> Route<'a> {
         }
     }
 
-    pub(super) async fn call(&self, encode: impl Encode) -> Result<Replied, LiveError> {
+    pub(super) async fn call(&self, encode: impl Encode) -> Result<Replied, ActorError> {
         let send = |attempt| async { Ok((self.call_once(attempt).await?, ())) };
         Ok(self.deliver(encode, send).await?.0)
     }
 
-    pub(super) async fn subscribe(&self, encode: impl Encode) -> Result<(Replied, EventStream), LiveError> {
+    pub(super) async fn subscribe(&self, encode: impl Encode) -> Result<(Replied, EventStream), ActorError> {
         self.deliver(encode, |attempt| self.subscribe_once(attempt)).await
     }
 
@@ -92,9 +103,9 @@ impl<'a> Route<'a> {
     }
 
     /// `send` returns the response, and whatever else belongs to it.
-    async fn deliver<T, F>(&self, encode: impl Encode, send: impl Fn(Attempt) -> F) -> Result<(Replied, T), LiveError>
+    async fn deliver<T, F>(&self, encode: impl Encode, send: impl Fn(Attempt) -> F) -> Result<(Replied, T), ActorError>
     where
-        F: Future<Output = Result<(Bytes, T), LiveError>>,
+        F: Future<Output = Result<(Bytes, T), ActorError>>,
     {
         let clock = self.node.host.clock();
         let deadline = clock.now() + self.timeout;
@@ -102,13 +113,18 @@ impl<'a> Route<'a> {
         loop {
             let error = match self.deliver_once(deadline, &encode, &send).await {
                 // An attempt just before the deadline would end as "may have run".
-                Err(error) if error.is_transient() && clock.now() + 2 * pause < deadline && !self.is_in_vain() => error,
+                Err(error) if self.is_retried(&error) && clock.now() + 2 * pause < deadline => error,
                 result => return result,
             };
             tracing::trace!(live = self.name, %error, "routing a command again");
             self.node.host.calls().within(clock.wait_until(clock.now() + pause)).await;
             pause = BACKOFF.after(pause);
         }
+    }
+
+    fn is_retried(&self, error: &ActorError) -> bool {
+        let lacks_room = matches!(error, ActorError::MailboxFull | ActorError::Busy);
+        (error.is_transient() || lacks_room && self.waits_for_room) && !self.is_in_vain()
     }
 
     /// Whether this node and all members with the actor stop. A task that waited for the actor would hold up their shutdown.
@@ -125,11 +141,11 @@ impl<'a> Route<'a> {
         deadline: Instant,
         encode: &impl Encode,
         send: &impl Fn(Attempt) -> F,
-    ) -> Result<(Replied, T), LiveError>
+    ) -> Result<(Replied, T), ActorError>
     where
-        F: Future<Output = Result<(Bytes, T), LiveError>>,
+        F: Future<Output = Result<(Bytes, T), ActorError>>,
     {
-        let to = self.locate().ok_or(LiveError::NoTask)?;
+        let to = self.locate().ok_or(ActorError::NoTask)?;
         let waiting = Waiting::begin(|| self.callee(to));
         let envelope = Envelope {
             shard: to.shard,
@@ -140,13 +156,20 @@ impl<'a> Route<'a> {
         };
         let for_0_1_4 = to.shard.map_or(RequestHead::ForKey, RequestHead::ForShard);
         for (head, format) in [(RequestHead::Command(envelope), self.format), (for_0_1_4, Format::Positional)] {
-            let request = enclose(&head, &encode(format)?);
+            let command = encode(format)?;
+            let lacks_names = format == Format::Named && command.starts_with(&[BY_POSITION]);
+            let request = enclose(&head, &command);
+            drop(command);
             let (response, rest) = send(Attempt { to, request, deadline }).await?;
-            if let Some(body) = reply_in(response)? {
-                return Ok((Replied { format, body }, rest));
+            match reply_in(response) {
+                Ok(Some(body)) => return Ok((Replied { format, body }, rest)),
+                Ok(None) => {}
+                // 0.1.5 takes such a command only in the request of 0.1.4.
+                Err(ActorError::Invalid(_)) if lacks_names => {}
+                Err(error) => return Err(error),
             }
         }
-        Err(LiveError::Invalid("the owner cannot decode this command: it runs 0.1.4, and its `Live` differs".into()))
+        Err(ActorError::Invalid("the owner cannot decode this command without field names: it runs 0.1.4 with other types, or the command is too long for names".into()))
     }
 
     /// `None` while no member takes the shard.
@@ -184,9 +207,9 @@ impl<'a> Route<'a> {
         self.node.host.calls().call(options).await.into_result()
     }
 
-    async fn subscribe_once(&self, attempt: Attempt) -> Result<(Bytes, EventStream), LiveError> {
+    async fn subscribe_once(&self, attempt: Attempt) -> Result<(Bytes, EventStream), ActorError> {
         if attempt.request.len() > frames::FRAME_BYTES_MAX {
-            return Err(LiveError::Invalid("the command has more than 16 MiB".into()));
+            return Err(ActorError::Invalid("the command has more than 16 MiB".into()));
         }
         let timeout = self.time_until(attempt.deadline);
         let mut request =
@@ -211,20 +234,20 @@ impl<'a> Route<'a> {
 }
 
 /// `None`: the owner has not understood the request.
-fn reply_in(response: Bytes) -> Result<Option<Bytes>, LiveError> {
+fn reply_in(response: Bytes) -> Result<Option<Bytes>, ActorError> {
     let (verdict, reply) = open(response).ok_or(CallError::Undecodable)?;
     match verdict {
         Verdict::Replied => Ok(Some(reply)),
         Verdict::UnknownCommand => Ok(None),
-        Verdict::Moved => Err(LiveError::NoTask),
-        Verdict::MailboxFull => Err(LiveError::MailboxFull),
-        Verdict::TooManyTasks => Err(LiveError::TooManyTasks),
-        Verdict::NotStarted(why) => Err(LiveError::NotStarted(why)),
+        Verdict::Moved => Err(ActorError::NoTask),
+        Verdict::MailboxFull => Err(ActorError::MailboxFull),
+        Verdict::TooManyTasks => Err(ActorError::TooManyTasks),
+        Verdict::NotStarted(why) => Err(ActorError::NotStarted(why)),
         Verdict::ReplyTooLong => Err(CallError::Executed("the reply has more than 16 MiB".into()).into()),
-        Verdict::Unanswered => Err(LiveError::Unanswered),
-        Verdict::Undecodable(why) => Err(LiveError::Invalid(format!("the owner cannot decode this command: {why}"))),
-        Verdict::Busy => Err(LiveError::Busy),
-        Verdict::Cycle(names) => Err(LiveError::Cycle(names)),
-        Verdict::Refused(why) => Err(LiveError::Refused(why)),
+        Verdict::Unanswered => Err(ActorError::Unanswered),
+        Verdict::Undecodable(why) => Err(ActorError::Invalid(format!("the owner cannot decode this command: {why}"))),
+        Verdict::Busy => Err(ActorError::Busy),
+        Verdict::Cycle(names) => Err(ActorError::Cycle(names)),
+        Verdict::Refused(why) => Err(ActorError::Refused(why)),
     }
 }

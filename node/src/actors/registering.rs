@@ -2,7 +2,7 @@
 
 use std::error::Error;
 use std::panic::AssertUnwindSafe;
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::Arc;
 
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, lazy};
@@ -11,13 +11,14 @@ use serde::de::DeserializeOwned;
 use swimring_proto::member_report::TroubleKind;
 use swimring_proto::work::keys::Abort;
 use swimring_runtime::failures;
+use swimring_runtime::telemetry::trace;
 use swimring_runtime::work::keys::KeyOwner;
 use swimring_runtime::work::mailboxes::{ShardInbox, ShardMailboxes};
 
 use super::cycles::CURRENT;
 use super::inbox::{Inbox, InboxOf};
 use super::serving::Mailboxes;
-use super::{Activation, Declaration, Live, service_of};
+use super::{Activation, Actor, Declaration, service_of};
 use crate::work::outcome_of;
 use crate::{Builder, Shard, Shards, Swimring, TaskResult};
 
@@ -26,26 +27,6 @@ pub(crate) type RegisteredKeys = Box<dyn FnOnce(Swimring) + Send + Sync>;
 
 /// Makes the task of an actor. The error says why it has failed.
 type Spawner = Arc<dyn Fn(InboxOf, Swimring) -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
-
-/// Where services find their node, which exists only after them. Weak, because the node holds its services.
-#[derive(Clone, Default)]
-pub(crate) struct NodeSlot(Arc<OnceLock<Weak<Swimring>>>);
-
-impl NodeSlot {
-    pub(crate) fn fill(&self, node: &Swimring) {
-        let held = Arc::new(node.clone());
-        self.0.get_or_init(|| Arc::downgrade(&held));
-        node.host.calls().spawn(async move {
-            let _until_the_node_ends = held;
-            std::future::pending().await
-        });
-    }
-
-    /// `None` unless the node runs.
-    pub(super) fn get(&self) -> Option<Arc<Swimring>> {
-        self.0.get()?.upgrade()
-    }
-}
 
 /// What the task of an actor may return: `()`, or a `Result` whose error the node reports with its causes.
 pub trait ActorResult {
@@ -73,7 +54,7 @@ impl Builder {
     /// after this one has ended, or its node counts as dead. [`Swimring::leave`] waits for it too.
     pub fn actors<C, R, E, F>(
         mut self,
-        live: Live<C, R, E>,
+        actor: Actor<C, R, E>,
         task: impl FnOnce(Activation<C, R, E>) -> F + Clone + Send + Sync + 'static,
     ) -> Self
     where
@@ -82,14 +63,15 @@ impl Builder {
         E: 'static,
         F: Future<Output: ActorResult> + Send + 'static,
     {
-        if let Err(invalid) = live.declared.check() {
+        if let Err(invalid) = actor.declared.check() {
             return self.add_work(Err(invalid));
         }
-        if live.declared.has_alarms {
+        if actor.declared.has_alarms {
             self.values.store.get_or_insert_default();
         }
         self.host.has_actors = true;
-        let declared = Arc::new(live.declared);
+        self.host.command_readers.add::<C>();
+        let declared = Arc::new(actor.declared);
         let spawner: Spawner = Arc::new(move |of, node| {
             let task = task.clone();
             let inbox = Inbox { declared: Arc::clone(&declared), of };
@@ -97,19 +79,20 @@ impl Builder {
             // The application's code runs only inside its own task, where a panic ends nothing else.
             let running = lazy(|_| task(activation)).flatten().map(ActorResult::into_error);
             let outcome = running.map(|error| error.map_or(Ok(()), |error| Err(failures::with_causes(&*error))));
-            CURRENT.scope(inbox, outcome).boxed()
+            CURRENT.scope(inbox, trace::switching(outcome)).boxed()
         });
-        match live.declared.shards {
-            Some(count) => self.add_shard_actors(live.declared, count, spawner),
-            None => self.add_key_actors(live.declared, spawner),
+        match actor.declared.shards {
+            Some(count) => self.add_shard_actors(actor.declared, count, spawner),
+            None => self.add_key_actors(actor.declared, spawner),
         }
     }
 
     /// The earlier form of [`actors`](Self::actors). Events have the type of the replies, and the node finds the causes of
     /// [only some errors](TaskResult).
+    #[doc(hidden)]
     pub fn live<C, R, F>(
         self,
-        live: Live<C, R>,
+        mut actor: Actor<C, R>,
         task: impl FnOnce(Activation<C, R>) -> F + Clone + Send + Sync + 'static,
     ) -> Self
     where
@@ -117,7 +100,8 @@ impl Builder {
         R: Serialize + 'static,
         F: Future<Output: TaskResult> + Send + 'static,
     {
-        self.actors(live, |activation| task(activation).map(outcome_of))
+        actor.declared.has_api_of_0_1_4 = true;
+        self.actors(actor, |activation| task(activation).map(outcome_of))
     }
 
     fn add_key_actors(mut self, declared: Declaration, spawner: Spawner) -> Self {

@@ -9,12 +9,14 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use swimring_proto::work::mailbox::Next;
 use swimring_runtime::failures::shortened;
+use swimring_runtime::telemetry::trace;
 use swimring_runtime::typed::format::Format;
 use swimring_runtime::work::letters::{Letter, Verdict};
 use tokio::sync::{mpsc, oneshot};
 
+use super::codec::Codec;
 use super::inbox::{Inbox, InboxOf};
-use super::{LiveError, alarms};
+use super::{ActorError, alarms};
 use crate::{Shard, Swimring};
 
 /// One actor, for as long as its task runs at this node.
@@ -36,6 +38,10 @@ impl<C, R, E> Activation<C, R, E> {
         Self { inbox, has_loaded: false, node, subscribers: Vec::new(), types: PhantomData }
     }
 
+    fn codec(&self, format: Format) -> Codec {
+        Codec::new(&self.node, &self.inbox.declared, format)
+    }
+
     /// The key of the task. Empty for a shard: see [`Reply::key`].
     pub fn key(&self) -> &[u8] {
         match &self.inbox.of {
@@ -44,7 +50,7 @@ impl<C, R, E> Activation<C, R, E> {
         }
     }
 
-    /// The shard of the task, if it was declared with [`Live::shards`](crate::Live::shards).
+    /// The shard of the task, if it was declared with [`Actor::shards`](crate::Actor::shards).
     pub fn shard(&self) -> Option<Shard> {
         let InboxOf::Shard(inbox) = &self.inbox.of else { return None };
         Some(Shard { assignment: inbox.assignment.clone(), node: self.node.clone() })
@@ -69,7 +75,7 @@ impl<C, R, E> Activation<C, R, E> {
         UNIX_EPOCH + self.node.host.clock().time_of_day()
     }
 
-    /// Sets the key's alarm, which replaces an earlier one. It needs [`Live::alarms`](crate::Live::alarms).
+    /// Sets the key's alarm, which replaces an earlier one. It needs [`Actor::alarms`](crate::Actor::alarms).
     ///
     /// The actor gets `command` from [`next`](Self::next) at `due` or later, at whichever node owns the key then, and is started
     /// for it if necessary. The command is repeated until the actor has replied. It can arrive twice, and just after it was
@@ -77,8 +83,8 @@ impl<C, R, E> Activation<C, R, E> {
     ///
     /// # Errors
     /// If the store has not confirmed the alarm. Also for a shard, whose keys have the alarms:
-    /// see [`LiveClient::set_alarm`](crate::LiveClient::set_alarm).
-    pub async fn set_alarm(&self, due: SystemTime, command: &C) -> Result<(), LiveError>
+    /// see [`ActorClient::set_alarm`](crate::ActorClient::set_alarm).
+    pub async fn set_alarm(&self, due: SystemTime, command: &C) -> Result<(), ActorError>
     where
         C: Serialize,
     {
@@ -89,15 +95,15 @@ impl<C, R, E> Activation<C, R, E> {
     ///
     /// # Errors
     /// See [`set_alarm`](Self::set_alarm).
-    pub async fn cancel_alarm(&self) -> Result<(), LiveError> {
+    pub async fn cancel_alarm(&self) -> Result<(), ActorError> {
         alarms::cancel(&self.node, &self.inbox.declared, self.key_of_alarm()?).await
     }
 
-    fn key_of_alarm(&self) -> Result<&[u8], LiveError> {
+    fn key_of_alarm(&self) -> Result<&[u8], ActorError> {
         match &self.inbox.of {
             InboxOf::Key(inbox) => Ok(&inbox.key),
             InboxOf::Shard(_) => {
-                Err(LiveError::Invalid("a shard has no alarm: use `LiveClient::set_alarm` with a key".into()))
+                Err(ActorError::Invalid("a shard has no alarm: use `ActorClient::set_alarm` with a key".into()))
             }
         }
     }
@@ -108,32 +114,36 @@ impl<C: DeserializeOwned, R: Serialize, E> Activation<C, R, E> {
     ///
     /// It is safe in `select!`: no command is lost if another branch wins.
     pub async fn next(&mut self) -> Option<(C, Reply<R>)> {
+        trace::switch_to(&[]);
         if !std::mem::replace(&mut self.has_loaded, true) {
             self.node.host.work().troubles.note_loaded(self.inbox.declared.name);
             self.inbox.note_loaded().await;
         }
         loop {
             match self.inbox.next().await? {
-                Next::InTime(letter) if letter.ticket.redeem() => match letter.format.decode(&letter.body) {
-                    Ok(command) => return Some((command, self.accept(letter))),
-                    Err(why) => letter.refuse(Verdict::Undecodable(shortened(&why))),
-                },
+                Next::InTime(letter) if letter.ticket.redeem() => {
+                    match self.codec(letter.format).decode(&letter.body) {
+                        Ok(command) => return Some((command, self.accept(letter))),
+                        Err(why) => letter.refuse(Verdict::Undecodable(shortened(&why))),
+                    }
+                }
                 Next::InTime(letter) | Next::Late(letter) => letter.refuse(Verdict::Busy),
             }
         }
     }
 
     fn accept(&mut self, letter: Letter) -> Reply<R> {
+        trace::switch_to(&letter.context);
         if let Some(events) = letter.subscriber {
             if self.subscribers.len() == self.subscribers.capacity() {
                 self.subscribers.retain(|earlier| !earlier.events.is_closed());
             }
             self.subscribers.push(Subscriber { events, format: letter.format });
         }
-        Reply { key: letter.key, format: letter.format, sender: Some(letter.reply), value: PhantomData }
+        Reply { key: letter.key, codec: self.codec(letter.format), sender: Some(letter.reply), value: PhantomData }
     }
 
-    /// Sends an event to all [watchers](crate::LiveClient::watch), without waiting. One that is 1,024 events behind gets a new snapshot instead.
+    /// Sends an event to all [watchers](crate::ActorClient::watch), without waiting. One that is 1,024 events behind gets a new snapshot instead.
     ///
     /// # Panics
     /// If the event cannot be encoded, as with `#[serde(flatten)]` for a subscriber that runs 0.1.4.
@@ -143,7 +153,8 @@ impl<C: DeserializeOwned, R: Serialize, E> Activation<C, R, E> {
     {
         for format in [Format::Named, Format::Positional] {
             if self.subscribers.iter().any(|subscriber| subscriber.format == format) {
-                let event = Bytes::from(format.encode(event).expect("the events of an actor can be encoded"));
+                let event =
+                    Bytes::from(self.codec(format).encode(event).expect("the events of an actor can be encoded"));
                 self.subscribers.retain(|subscriber| {
                     subscriber.format != format || subscriber.events.try_send(event.clone()).is_ok()
                 });
@@ -160,11 +171,11 @@ impl<C, R, E> Debug for Activation<C, R, E> {
 }
 
 /// The caller of one command. A task may keep it, for example until its next save. If it is dropped, the caller gets
-/// [`LiveError::Unanswered`].
+/// [`ActorError::Unanswered`].
 #[must_use = "the caller waits for a reply"]
 pub struct Reply<R> {
     key: Bytes,
-    format: Format,
+    codec: Codec,
     sender: Option<oneshot::Sender<Result<Vec<u8>, Verdict>>>,
     value: PhantomData<fn(R)>,
 }
@@ -183,7 +194,7 @@ impl<R> Reply<R> {
     where
         R: Serialize,
     {
-        self.finish(Ok(self.format.encode(value).expect("the replies of an actor can be encoded")));
+        self.finish(Ok(self.codec.encode(value).expect("the replies of an actor can be encoded")));
     }
 
     /// Returns a command that has had no effect, for example because the database has refused the task's fencing token. The caller
@@ -192,7 +203,7 @@ impl<R> Reply<R> {
         self.finish(Err(Verdict::Moved));
     }
 
-    /// Ends a command that has had no effect. The caller gets [`LiveError::Refused`] with this reason.
+    /// Ends a command that has had no effect. The caller gets [`ActorError::Refused`] with this reason.
     pub fn refuse(mut self, reason: impl Display) {
         self.finish(Err(Verdict::Refused(shortened(&reason.to_string()))));
     }

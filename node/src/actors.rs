@@ -1,19 +1,23 @@
-//! Virtual actors: one task for each key or shard, which takes commands from any node. `docs/live.md` is the manual.
+//! Virtual actors: one task for each key or shard, which takes commands from any node. `docs/actors.md` is the manual.
+//!
+//! Declare an [`Actor`], register its function with [`Builder::actors`](crate::Builder::actors), and call it through
+//! [`Swimring::actors`](crate::Swimring::actors).
 
 use std::fmt::{self, Debug, Formatter};
 use std::marker::PhantomData;
 use std::time::Duration;
 
 use swimring_forwarder::wire::SERVICE_BYTES_MAX;
-use swimring_proto::work::keys::TaskLimits;
+use swimring_proto::work::keys::{TaskLimits, service_of};
+use swimring_proto::work::mailbox::Capacity;
 use swimring_runtime::typed::format::Format;
 use swimring_runtime::work::{InvalidWork, WorkSettings};
 
 pub use self::activation::{Activation, Reply};
-pub use self::client::LiveClient;
-pub use self::error::LiveError;
+pub use self::client::ActorClient;
+pub use self::error::ActorError;
 pub use self::registering::ActorResult;
-pub(crate) use self::registering::{NodeSlot, RegisteredKeys};
+pub(crate) use self::registering::RegisteredKeys;
 pub use self::watching::{Subscription, Update, Watcher};
 use crate::Encoding;
 use crate::work::STOP_WITHIN;
@@ -21,6 +25,7 @@ use crate::work::STOP_WITHIN;
 mod activation;
 mod alarms;
 mod client;
+mod codec;
 mod cycles;
 mod error;
 mod frames;
@@ -36,13 +41,13 @@ const TIME_MAX: Duration = Duration::from_secs(3_650 * 86_400);
 /// Declares one kind of virtual actor, with the types of its commands `C`, its replies `R` and its events `E`. See
 /// [`Builder::actors`](crate::Builder::actors).
 #[must_use]
-pub struct Live<C, R, E = R> {
+pub struct Actor<C, R, E = R> {
     declared: Declaration,
     types: PhantomData<fn(C) -> R>,
     event: PhantomData<fn() -> E>,
 }
 
-/// A [`Live`] without its types.
+/// An [`Actor`] without its types.
 #[derive(Copy, Clone)]
 struct Declaration {
     name: &'static str,
@@ -51,21 +56,30 @@ struct Declaration {
     limits: TaskLimits,
     format: Format,
     has_alarms: bool,
+    /// Whether the program uses `live` instead of `actors`.
+    has_api_of_0_1_4: bool,
 }
 
-impl<C, R, E> Live<C, R, E> {
+impl<C, R, E> Actor<C, R, E> {
     /// One task for each key, which starts with its first command. The name has 1 to 59 ASCII letters, digits or characters of `-_.:`.
     pub const fn new(name: &'static str) -> Self {
         let limits = TaskLimits {
             tasks: 1_000_000,
-            mailbox: 256,
+            mailbox: Capacity::Memory,
             at_once: 256,
             idle_after: Duration::from_secs(300),
             load_within: Duration::from_secs(30),
             command_within: Duration::from_secs(30),
             stop_within: STOP_WITHIN,
         };
-        let declared = Declaration { name, shards: None, limits, format: Format::Named, has_alarms: false };
+        let declared = Declaration {
+            name,
+            shards: None,
+            limits,
+            format: Format::Named,
+            has_alarms: false,
+            has_api_of_0_1_4: false,
+        };
         Self { declared, types: PhantomData, event: PhantomData }
     }
 
@@ -82,7 +96,7 @@ impl<C, R, E> Live<C, R, E> {
         self
     }
 
-    /// One task for each of `count` shards instead. They are [work](crate::Builder::work) with this name: they start by themselves, and are
+    /// One task for each of `count` shards instead. They are [work](crate::Builder::shards) with this name: they start by themselves, and are
     /// never idle. `idle_after`, `load_within`, `at_most` and `at_once` do not apply.
     pub const fn shards(mut self, count: u32) -> Self {
         self.declared.shards = Some(count);
@@ -114,15 +128,16 @@ impl<C, R, E> Live<C, R, E> {
         self
     }
 
-    /// The most tasks at one node. Commands for further keys fail with [`LiveError::TooManyTasks`]. Default: a million.
+    /// The most tasks at one node. Commands for further keys fail with [`ActorError::TooManyTasks`]. Default: a million.
     pub const fn at_most(mut self, tasks: usize) -> Self {
         self.declared.limits.tasks = tasks;
         self
     }
 
-    /// The most commands that wait for one task. Further ones fail with [`LiveError::MailboxFull`]. Default: 256.
+    /// The most commands that wait for one task. Further ones fail with [`ActorError::MailboxFull`]. Default: as many as
+    /// the actor can answer in time, within 64 MiB.
     pub const fn mailbox(mut self, commands: usize) -> Self {
-        self.declared.limits.mailbox = commands;
+        self.declared.limits.mailbox = Capacity::Commands(commands);
         self
     }
 
@@ -132,11 +147,6 @@ impl<C, R, E> Live<C, R, E> {
         self.declared.limits.at_once = tasks;
         self
     }
-}
-
-/// The service for the calls and streams of the actors with this name.
-fn service_of(name: &str) -> String {
-    [name, ".live"].concat()
 }
 
 impl Declaration {
@@ -154,8 +164,9 @@ impl Declaration {
         if service_of(self.name).len() > SERVICE_BYTES_MAX {
             return needs("a name of at most 59 bytes".into());
         }
-        for (setting, limit) in [("at_most", tasks), ("mailbox", mailbox), ("at_once", at_once)] {
-            if limit == 0 {
+        let is_closed = mailbox == Capacity::Commands(0);
+        for (setting, is_zero) in [("at_most", tasks == 0), ("mailbox", is_closed), ("at_once", at_once == 0)] {
+            if is_zero {
                 return needs(format!("at least 1 for `{setting}`"));
             }
         }
@@ -173,15 +184,15 @@ impl Declaration {
     }
 }
 
-impl<C, R, E> Copy for Live<C, R, E> {}
+impl<C, R, E> Copy for Actor<C, R, E> {}
 
-impl<C, R, E> Clone for Live<C, R, E> {
+impl<C, R, E> Clone for Actor<C, R, E> {
     fn clone(&self) -> Self {
         *self
     }
 }
 
-impl<C, R, E> Debug for Live<C, R, E> {
+impl<C, R, E> Debug for Actor<C, R, E> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         write!(f, "Live({})", self.declared.name)
     }

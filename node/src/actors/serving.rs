@@ -2,7 +2,7 @@
 
 use std::future::pending;
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -11,6 +11,7 @@ use swimring_proto::member_report::TroubleKind;
 use swimring_proto::work::mailbox::{ActorId, Subject};
 use swimring_runtime::calls::long_streams::StreamService;
 use swimring_runtime::service::Entry;
+use swimring_runtime::telemetry::meter::{Ending, Meter};
 use swimring_runtime::typed::format::Format;
 use swimring_runtime::work::keys::KeyOwner;
 use swimring_runtime::work::letters::{Envelope, Letter, RequestHead, Ticket, Verdict, enclose, open};
@@ -20,8 +21,8 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::cycles::wait_for_cycle;
 use super::frames::{self, FrameWriter};
-use super::{Declaration, NodeSlot, service_of};
-use crate::{Builder, CALL_TIMEOUT_MAX, LongStream, Request, Swimring, handler};
+use super::{Declaration, service_of};
+use crate::{Builder, CALL_TIMEOUT_MAX, LongStream, NodeHandle, Request, Swimring};
 
 /// How many events a subscriber may be behind.
 const EVENTS_MAX: usize = 1_024;
@@ -37,14 +38,17 @@ pub(super) enum Mailboxes {
 struct Server {
     declared: Declaration,
     mailboxes: Mailboxes,
-    node: NodeSlot,
+    node: NodeHandle,
+    /// Made at the first command, when the recorder is installed.
+    meter: OnceLock<Meter>,
 }
 
-/// A command that has arrived.
+/// How a request has arrived.
 struct Incoming {
     key: Bytes,
-    envelope: Envelope,
-    body: Bytes,
+    timeout: Duration,
+    is_forwarded: bool,
+    context: Bytes,
     subscriber: Option<mpsc::Sender<Bytes>>,
 }
 
@@ -53,29 +57,26 @@ type Response = Result<Vec<u8>, Verdict>;
 
 impl Builder {
     pub(super) fn serve_mailboxes(self, declared: Declaration, mailboxes: Mailboxes) -> Self {
-        let server = Arc::new(Server { declared, mailboxes, node: self.node.clone() });
+        let server = Arc::new(Server { declared, mailboxes, node: self.node_handle(), meter: OnceLock::new() });
         let of_streams = Arc::clone(&server);
         let streams = StreamService::new(true, move |stream| Arc::clone(&of_streams).serve_subscription(stream));
-        let calls = handler(move |request: Request| {
+        let calls = Entry::built_in(move |request: Request| {
             let server = Arc::clone(&server);
             let timeout = request.timeout();
-            let Request { key, body, .. } = request;
-            async move { Ok(server.respond(key, body, timeout, None).await) }
+            let is_forwarded = request.caller != request.view.me();
+            let Request { key, body, context, .. } = request;
+            async move { Ok(server.respond(Incoming { key, timeout, is_forwarded, context, subscriber: None }, body).await) }
         });
         let service = service_of(declared.name);
-        self.add(&service, Entry::new(calls).quick().everywhere()).add_stream_service(&service, streams)
+        self.add(&service, calls.quick().everywhere()).add_stream_service(&service, streams)
     }
 }
 
 impl Server {
-    async fn respond(
-        &self,
-        key: Bytes,
-        request: Bytes,
-        timeout: Duration,
-        subscriber: Option<mpsc::Sender<Bytes>>,
-    ) -> Bytes {
-        let Some(node) = self.node.get() else { return enclose(&Verdict::Moved, &[]) };
+    async fn respond(&self, incoming: Incoming, request: Bytes) -> Bytes {
+        let key = incoming.key.clone();
+        let timeout = incoming.timeout;
+        let Some(node) = self.node.if_running() else { return enclose(&Verdict::Moved, &[]) };
         let Some((head, body)) = open(request) else { return enclose(&Verdict::UnknownCommand, &[]) };
         let is_of_0_1_4 = matches!(head, RequestHead::ForKey | RequestHead::ForShard(_));
         let plain = |shard| Envelope { shard, format: Format::Positional, timeout, sender: None, not_before: None };
@@ -85,7 +86,11 @@ impl Server {
             RequestHead::Command(envelope) => Envelope { timeout: timeout.min(envelope.timeout), ..envelope },
             RequestHead::Blockers(shard) => return enclose(&Verdict::Replied, &self.encode_blockers(&key, shard)),
         };
-        match self.post(&node, Incoming { key: key.clone(), envelope, body, subscriber }).await {
+        let now = node.host.clock().now();
+        let measurement = self.meter.get_or_init(|| Meter::of_actor(self.declared.name, node.host.clock())).begin(now);
+        let response = self.post(now, &node, incoming, envelope, body).await;
+        measurement.end(ending_of(&response));
+        match response {
             Ok(reply) => enclose(&Verdict::Replied, &reply),
             Err(verdict) => {
                 self.note_refusal(&node, &key, &verdict);
@@ -94,14 +99,20 @@ impl Server {
         }
     }
 
-    async fn post(&self, node: &Swimring, incoming: Incoming) -> Response {
-        let Incoming { key, envelope, body, subscriber } = incoming;
+    async fn post(
+        &self,
+        now: Instant,
+        node: &Swimring,
+        incoming: Incoming,
+        envelope: Envelope,
+        body: Bytes,
+    ) -> Response {
+        let Incoming { key, is_forwarded, context, subscriber, .. } = incoming;
         let clock = node.host.clock();
         // An alarm may come from a node whose clock is ahead.
         if envelope.not_before.is_some_and(|due| clock.time_of_day() < due) {
             return Err(Verdict::Moved);
         }
-        let now = clock.now();
         let reply_by = now + (envelope.timeout - envelope.timeout / RESERVED_PART);
         let ticket = Ticket::default();
         let (reply, mut response) = oneshot::channel();
@@ -112,6 +123,8 @@ impl Server {
             deadline: now + envelope.timeout,
             reply_by,
             is_from_actor: envelope.sender.is_some(),
+            is_forwarded,
+            context,
             ticket: ticket.clone(),
             reply,
             subscriber,
@@ -133,7 +146,7 @@ impl Server {
             (Mailboxes::OfShards(mailboxes), Some(shard)) => {
                 mailboxes.find(shard).ok_or(Verdict::Moved)?.deliver(now, letter, &self.declared.limits)
             }
-            _ => Err(Verdict::Undecodable("only one of caller and owner has declared `Live::shards`".into())),
+            _ => Err(Verdict::Undecodable("only one of caller and owner has declared `Actor::shards`".into())),
         }
     }
 
@@ -181,7 +194,14 @@ impl Server {
         let (mut reader, mut writer) = frames::split(stream);
         let Some(request) = reader.read().await else { return };
         let (subscriber, events) = mpsc::channel(EVENTS_MAX);
-        let response = self.respond(key.clone(), request, CALL_TIMEOUT_MAX, Some(subscriber));
+        let incoming = Incoming {
+            key: key.clone(),
+            timeout: CALL_TIMEOUT_MAX,
+            is_forwarded: false,
+            context: Bytes::new(),
+            subscriber: Some(subscriber),
+        };
+        let response = self.respond(incoming, request);
         let in_use = async {
             match &self.mailboxes {
                 Mailboxes::OfKeys(owner) => owner.keep_in_use(&key).await,
@@ -195,6 +215,17 @@ impl Server {
             Err(_) = send_all(&mut writer, response, events) => {}
             () = in_use => {}
         }
+    }
+}
+
+/// `None`: the caller sends the command again.
+fn ending_of(response: &Response) -> Option<Ending> {
+    match response {
+        Ok(_) => Some(Ending::Ok),
+        Err(Verdict::Moved) => None,
+        Err(Verdict::Refused(_)) => Some(Ending::Refused),
+        Err(Verdict::Busy | Verdict::MailboxFull | Verdict::TooManyTasks) => Some(Ending::Overloaded),
+        Err(_) => Some(Ending::Error),
     }
 }
 

@@ -2,23 +2,25 @@
 //!
 //! Every node with a store has these methods, because the owner of the value need not run the actor.
 
+use std::any::type_name;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
 use swimring_membership::codec::Blob;
 use swimring_runtime::typed::format::Format;
 use swimring_runtime::work::shards::Wanted;
+use swimring_values::replica::stored::alarm;
 
 use super::routing::{Route, TIMEOUT};
-use super::{Declaration, LiveError, NodeSlot};
-use crate::{Attempt, Builder, CALL_TIMEOUT_MAX, Effect, EffectResult, Map, Method, Swimring, Turn};
+use super::{ActorError, Declaration};
+use crate::{Attempt, Builder, CALL_TIMEOUT_MAX, Effect, EffectResult, Map, Method, NodeHandle, Swimring, Turn};
 
 /// With `None`, it removes the alarm.
 const SET: Method<Alarm, Option<Alarm>, ()> = Method::new("swimring.alarm.set");
-const RING: Method<Alarm, (), ()> = Method::new("swimring.alarm.ring");
+const RING: Method<Alarm, (), ()> = Method::new(alarm::TIMER);
 const END: Method<Alarm, Serial, ()> = Method::new("swimring.alarm.end");
-/// The actors limit their own loads, so this only has to cover many slow commands.
-const DELIVER: Effect<Alarm, Delivery> = Effect::new("swimring.alarm")
+/// The limit is for each kind of actor. They limit their own loads, so it only has to cover many slow commands.
+const DELIVER: Effect<Alarm, Delivery> = Effect::new(alarm::EFFECT)
     .at_once(1_024)
     .timeout(CALL_TIMEOUT_MAX.saturating_add(TIMEOUT))
     .give_up_after(Duration::MAX);
@@ -47,37 +49,39 @@ struct Delivery {
 
 fn alarms_of(node: &Swimring, actors: &str) -> Map<[u8], Alarm> {
     // A guess would be dropped when the real value returns.
-    node.map(format!("{actors}.wake")).refusing_in_gaps().timeout(TIMEOUT)
+    node.map(alarm::map_of(actors)).refusing_in_gaps().timeout(TIMEOUT)
 }
 
-pub(super) async fn set(
+pub(super) async fn set<C: Serialize>(
     node: &Swimring,
     declared: &Declaration,
     key: &[u8],
     due: SystemTime,
-    command: &impl Serialize,
-) -> Result<(), LiveError> {
+    command: &C,
+) -> Result<(), ActorError> {
+    let command = Format::Named.encode(command).map_err(ActorError::unencodable)?;
+    node.host.work().command_readers.check(type_name::<C>(), &command).map_err(ActorError::unencodable)?;
     let alarm = Alarm {
         actors: declared.name.into(),
         has_shards: declared.shards.is_some(),
         due: due.duration_since(UNIX_EPOCH).unwrap_or_default(),
-        command: Blob(Format::Named.encode(command).map_err(LiveError::unencodable)?),
+        command: Blob(command),
         timeout_s: TIMEOUT.saturating_add(declared.limits.command_within).min(CALL_TIMEOUT_MAX).as_secs(),
         serial: 0,
     };
     store(node, declared, key, Some(alarm)).await
 }
 
-pub(super) async fn cancel(node: &Swimring, declared: &Declaration, key: &[u8]) -> Result<(), LiveError> {
+pub(super) async fn cancel(node: &Swimring, declared: &Declaration, key: &[u8]) -> Result<(), ActorError> {
     store(node, declared, key, None).await
 }
 
-async fn store(node: &Swimring, declared: &Declaration, key: &[u8], alarm: Option<Alarm>) -> Result<(), LiveError> {
+async fn store(node: &Swimring, declared: &Declaration, key: &[u8], alarm: Option<Alarm>) -> Result<(), ActorError> {
     if !declared.has_alarms {
-        return Err(LiveError::Invalid(format!("{} has no alarms: declare it with `Live::alarms`", declared.name)));
+        return Err(ActorError::Invalid(format!("{} has no alarms: declare it with `Actor::alarms`", declared.name)));
     }
     // Boxed, because each idle actor would otherwise have room for the call.
-    Box::pin(alarms_of(node, declared.name).call(SET, key, &alarm)).await.map_err(LiveError::Alarm)
+    Box::pin(alarms_of(node, declared.name).call(SET, key, &alarm)).await.map_err(ActorError::Alarm)
 }
 
 impl Builder {
@@ -86,7 +90,7 @@ impl Builder {
         if self.values.store.is_none() {
             return self;
         }
-        let node = self.node.clone();
+        let node = self.node_handle();
         let with_methods = self.method(SET, replace).method(RING, ring).method(END, end);
         with_methods.effect(DELIVER, move |attempt, delivery| deliver(node, attempt, delivery))
     }
@@ -109,14 +113,14 @@ fn ring(alarm: &mut Alarm, (): (), turn: &mut Turn<Alarm>) {
     turn.effect(DELIVER, Delivery { actors: alarm.actors.clone(), serial: alarm.serial });
 }
 
-async fn deliver(node: NodeSlot, attempt: Attempt<Alarm>, delivery: Delivery) -> EffectResult {
-    let node = node.get().ok_or("the node does not run")?;
+async fn deliver(node: NodeHandle, attempt: Attempt<Alarm>, delivery: Delivery) -> EffectResult {
+    let node = node.get().await?;
     let present = alarms_of(&node, &delivery.actors).get(attempt.key()).await?;
     let Some(alarm) = present.filter(|alarm| alarm.serial == delivery.serial) else { return attempt.done() };
     let route = Route::new(&node, &alarm.actors, alarm.has_shards, Wanted::OfKey(attempt.key()));
     let encode = |format| match format {
         Format::Named => Ok(alarm.command.0.clone()),
-        Format::Positional => Err(LiveError::Invalid("the owner runs 0.1.4, which has no alarms".into())),
+        Format::Positional => Err(ActorError::Invalid("the owner runs 0.1.4, which has no alarms".into())),
     };
     Route { timeout: Duration::from_secs(alarm.timeout_s), not_before: Some(alarm.due), ..route }.call(encode).await?;
     attempt.then(END, alarm.serial)

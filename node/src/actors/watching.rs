@@ -12,10 +12,10 @@ use serde::de::DeserializeOwned;
 use swimring_membership::{Backoff, Instant};
 use swimring_proto::member_report::TroubleKind;
 use swimring_runtime::typed::CallError;
-use swimring_runtime::typed::format::Format;
 
+use super::codec::Codec;
 use super::routing::EventStream;
-use super::{LiveClient, LiveError};
+use super::{ActorClient, ActorError};
 use crate::{Swimring, Unknown};
 
 /// The time from one subscription of a watcher to the next. It grows while they fail.
@@ -27,15 +27,15 @@ const LOST_OWNERS_MAX: u32 = 3;
 pub struct Subscription<E> {
     /// `None` once it has ended.
     stream: Option<EventStream>,
-    format: Format,
+    codec: Codec,
     node: Swimring,
     name: &'static str,
     event: PhantomData<fn() -> E>,
 }
 
 impl<E> Subscription<E> {
-    pub(super) fn new(node: Swimring, name: &'static str, format: Format, stream: EventStream) -> Self {
-        Self { stream: Some(stream), format, node, name, event: PhantomData }
+    pub(super) fn new(node: Swimring, name: &'static str, codec: Codec, stream: EventStream) -> Self {
+        Self { stream: Some(stream), codec, node, name, event: PhantomData }
     }
 }
 
@@ -47,7 +47,7 @@ impl<E: DeserializeOwned> Subscription<E> {
     pub async fn next(&mut self) -> Option<E> {
         let (reader, _) = self.stream.as_mut()?;
         let frame = self.node.host.calls().long_streams.leaving.run_until_cancelled(reader.read()).await.flatten();
-        match frame.map(|frame| self.format.decode(&frame)) {
+        match frame.map(|frame| self.codec.decode(&frame)) {
             Some(Ok(event)) => return Some(event),
             Some(Err(why)) => self.node.note_trouble(self.name, TroubleKind::Undecodable, &format!("an event: {why}")),
             None => {}
@@ -74,14 +74,14 @@ pub enum Update<R, E> {
     Event(E),
 }
 
-/// The stream of [`LiveClient::watch`]. It ends when this node leaves.
+/// The stream of [`ActorClient::watch`]. It ends when this node leaves.
 ///
 /// An error means that the actor has given no snapshot. The watcher tries again if it is polled further.
 #[must_use = "a watcher does nothing until it is polled"]
-pub struct Watcher<R, E>(BoxStream<'static, Result<Update<R, E>, LiveError>>);
+pub struct Watcher<R, E>(BoxStream<'static, Result<Update<R, E>, ActorError>>);
 
 impl<R: DeserializeOwned + Send + 'static, E: DeserializeOwned + Send + 'static> Watcher<R, E> {
-    pub(super) fn new<C>(client: LiveClient<C, R, E>, key: Vec<u8>, read: C) -> Self
+    pub(super) fn new<C>(client: ActorClient<C, R, E>, key: Vec<u8>, read: C) -> Self
     where
         C: Serialize + Send + Sync + 'static,
     {
@@ -96,13 +96,13 @@ impl<R: DeserializeOwned + Send + 'static, E: DeserializeOwned + Send + 'static>
 
 impl<R, E> Watcher<R, E> {
     /// Waits for the next update. It is safe in `select!`.
-    pub async fn next(&mut self) -> Option<Result<Update<R, E>, LiveError>> {
+    pub async fn next(&mut self) -> Option<Result<Update<R, E>, ActorError>> {
         self.0.next().await
     }
 }
 
 impl<R, E> Stream for Watcher<R, E> {
-    type Item = Result<Update<R, E>, LiveError>;
+    type Item = Result<Update<R, E>, ActorError>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         self.0.poll_next_unpin(context)
@@ -116,7 +116,7 @@ impl<R, E> Debug for Watcher<R, E> {
 }
 
 struct Following<C, R, E> {
-    client: LiveClient<C, R, E>,
+    client: ActorClient<C, R, E>,
     key: Vec<u8>,
     read: C,
     events: Option<Subscription<E>>,
@@ -126,7 +126,7 @@ struct Following<C, R, E> {
 }
 
 impl<C: Serialize, R: DeserializeOwned, E: DeserializeOwned> Following<C, R, E> {
-    async fn next(&mut self) -> Result<Update<R, E>, LiveError> {
+    async fn next(&mut self) -> Result<Update<R, E>, ActorError> {
         if let Some(events) = &mut self.events
             && let Some(event) = events.next().await
         {
@@ -134,13 +134,13 @@ impl<C: Serialize, R: DeserializeOwned, E: DeserializeOwned> Following<C, R, E> 
         }
         loop {
             match Box::pin(self.subscribe()).await {
-                Err(LiveError::Call(CallError::Unknown(Unknown::Lost))) if self.failures <= LOST_OWNERS_MAX => {}
+                Err(ActorError::Call(CallError::Unknown(Unknown::Lost))) if self.failures <= LOST_OWNERS_MAX => {}
                 snapshot => return snapshot.map(Update::Snapshot),
             }
         }
     }
 
-    async fn subscribe(&mut self) -> Result<R, LiveError> {
+    async fn subscribe(&mut self) -> Result<R, ActorError> {
         let host = &self.client.node.host;
         if host.clock().now() < self.subscribes_at {
             host.calls().within(host.clock().wait_until(self.subscribes_at)).await;
@@ -150,6 +150,8 @@ impl<C: Serialize, R: DeserializeOwned, E: DeserializeOwned> Following<C, R, E> 
         self.subscribes_at = host.clock().now() + RESUBSCRIBE.pause(self.failures);
         let (snapshot, events) = subscribed?;
         self.events = Some(events);
+        // All watchers come back at once when the key moves.
+        self.client.waits_for_room = true;
         Ok(snapshot)
     }
 }
