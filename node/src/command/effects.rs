@@ -15,7 +15,8 @@ use super::{AdminArgs, Failure, PROBLEM_FOUND};
 #[derive(Args)]
 #[command(group = clap::ArgGroup::new("selection").multiple(true))]
 pub(super) struct EffectsArgs {
-    /// Only the effects with this name, or the messages for this method
+    /// Only the effects with this name, or the messages for this method. swimring.alarm selects the alarms of all
+    /// kinds of actors that no member runs, and swimring.alarm:KIND those of one
     #[arg(group = "selection")]
     name: Option<String>,
     /// Only the effect with this id
@@ -67,7 +68,16 @@ pub(super) fn run(args: &EffectsArgs) -> Result<ExitCode, Failure> {
         let id = args.id.as_ref().map(|id| format!(" with the id {id}")).unwrap_or_default();
         args.consent.ask(&format!("This discards the failed effects and messages{name}{id}. They will never run."))?;
     }
-    let listing: Listing = super::client_runtime()?.block_on(request(&address, token.as_deref(), method, &path))?;
+    let runtime = super::client_runtime()?;
+    let mut listing = Listing { effects: Vec::new() };
+    let may_have_more = loop {
+        let page: Listing = runtime.block_on(request(&address, token.as_deref(), method.clone(), &path))?;
+        let is_full = page.effects.len() >= LISTED_MAX;
+        listing.effects.extend(page.effects);
+        if !is_full || !args.discard {
+            break is_full;
+        }
+    };
 
     if args.options.json {
         outln!("{}", serde_json::json!(listing));
@@ -76,7 +86,7 @@ pub(super) fn run(args: &EffectsArgs) -> Result<ExitCode, Failure> {
             outln!("{verb} {id}  {name} of {map} {key}, attempt {attempts}: {}", plain(reason));
         }
     }
-    if listing.effects.len() >= LISTED_MAX {
+    if may_have_more {
         errln!("swimring: there may be more, because each member lists at most {LISTED_MAX} at a time");
     }
     if listing.effects.is_empty() && (args.retry || args.discard) {

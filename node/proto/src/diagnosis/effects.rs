@@ -53,7 +53,9 @@ fn delayed(name: &str, total: &Total<'_>) -> Option<Problem> {
     let EffectReport { waiting, failing, late_s, .. } = total.counts;
     if late_s > LATE_MAX_S {
         let text = format!("{} not ended, and one is {} late", effects_have(waiting, name), duration(late_s));
-        let advice = if failing > 0 {
+        let advice = if name == "swimring.alarm" {
+            "actors do not answer their alarms. If a deploy has removed their kind, `swimring effects swimring.alarm` lists the alarms, and --discard removes them"
+        } else if failing > 0 {
             "their attempts end with errors, which `swimring get --map MAP KEY` shows. They continue when the cause is fixed"
         } else {
             "check that all members register the effect, and raise `Effect::at_once` if its handler is slow"

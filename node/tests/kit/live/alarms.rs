@@ -162,3 +162,49 @@ fn every_alarm_rings_through_a_deploy_and_crashes() {
 fn every_alarm_rings_under_the_majority_rule() {
     crate::seeds([0]).run(async |sim| ring_through_a_deploy_and_crashes(sim, "--majority").await);
 }
+
+const HANGING: Live<(), ()> = Live::new("hanging").alarms();
+
+#[test]
+fn alarms_that_hang_delay_no_other_kind() {
+    crate::seeds([0]).run(async |sim| {
+        let rings = Rings::default();
+        let shared = rings.clone();
+        let task = move |live| shared.sleeper(live);
+        let app = move |builder: Builder| {
+            builder.actors(SLEEPERS, task.clone()).actors(HANGING, |_| std::future::pending::<()>())
+        };
+        let node = sim.start(1, app).await.remove(0);
+        node.actors(SLEEPERS).call("plain", &Command::WakeAfter(2 * SECOND)).await.unwrap();
+        for key in 0..1_100 {
+            node.actors(HANGING).set_alarm(key.to_string(), SystemTime::UNIX_EPOCH, &()).await.unwrap();
+        }
+        sleep(3 * SECOND).await;
+        assert_eq!(rings.count("plain"), 1);
+    });
+}
+
+#[test]
+fn an_operator_lists_and_discards_only_the_alarms_of_a_retired_kind() {
+    crate::seeds([0]).run(async |sim| {
+        let rings = Rings::start(&sim, "plan 2 ; nodes 2").await;
+        let node = sim.node(0);
+        node.actors(SLEEPERS).call("plain", &Command::WakeAfter(10 * SECOND)).await.unwrap();
+        for (key, due) in [("due", 0), ("later", u32::MAX)] {
+            node.actors(HANGING).set_alarm(key, SystemTime::UNIX_EPOCH + due * SECOND, &()).await.unwrap();
+        }
+        sleep(2 * SECOND).await;
+        for name in [None, Some("swimring.alarm:sleepers")] {
+            assert_eq!(node.failed_effects(name).await, Ok(Vec::new()));
+        }
+        let listed = node.failed_effects(Some("swimring.alarm")).await.unwrap();
+        assert_eq!(Vec::from_iter(listed.iter().map(|alarm| &alarm.key[..])), [&b"due"[..], b"later"]);
+        for alarm in &listed {
+            assert_eq!(node.discard_effect(alarm).await, Ok(true));
+        }
+        assert_eq!(node.failed_effects(Some("swimring.alarm:hanging")).await, Ok(Vec::new()));
+        sleep(70 * SECOND).await;
+        assert_eq!(rings.count("plain"), 1);
+        assert_eq!(swimring::test_kit::driven::problems(&node).await, []);
+    });
+}

@@ -1,5 +1,6 @@
 //! Lists the effects that have failed permanently, through all owners, and retries or discards them.
 
+use bytes::Bytes;
 use futures_util::future::try_join_all;
 use serde::{Deserialize, Serialize};
 use swimring_forwarder::wire::Scope;
@@ -21,6 +22,8 @@ use crate::node::Values;
 use crate::replica::stored::entity::split_key;
 use crate::replica::stored::outbox::{Address, EffectNumber};
 use crate::store::{Replica, Store};
+
+mod retired;
 
 pub(crate) const SERVICE: &str = "swimring.effects";
 /// Most effects that one owner lists.
@@ -47,12 +50,16 @@ pub struct FailedEffect {
 }
 
 pub(crate) fn service(store: Store) -> Entry {
-    let answer = move |request: Request| {
-        let listed = codec::decode_long(&request.body).map(|name| store.with(|replica| list(replica, &request, name)));
-        let listed = listed.map_err(|_| ServiceError::from("this is not a question about effects"));
-        std::future::ready(listed.map(|listed| encode(&listed.unwrap_or_default())))
-    };
-    Entry::new(handler(answer)).everywhere()
+    Entry::new(handler(move |request| answer(store.clone(), request))).everywhere()
+}
+
+async fn answer(store: Store, request: Request) -> Result<Bytes, ServiceError> {
+    let name: Option<&str> = codec::decode_long(&request.body).map_err(|_| "this is not a question about effects")?;
+    let mut listed = store.with(|replica| list(replica, &request, name)).unwrap_or_default();
+    if let Some(kinds) = name.and_then(retired::Kinds::of) {
+        listed.extend(retired::list(&store, &request, kinds).await);
+    }
+    Ok(encode(&listed))
 }
 
 fn list(replica: &Replica, request: &Request, name: Option<&str>) -> Vec<FailedEffect> {
@@ -99,6 +106,10 @@ impl Values {
     }
 
     pub async fn discard_effect(&self, effect: &FailedEffect) -> Result<bool, MapError> {
+        if effect.number == retired::NUMBER {
+            // Its next attempt finds no alarm, and ends.
+            return self.map::<[u8], ()>(effect.map.clone().into()).delete(&effect.key).await;
+        }
         self.change_failed(effect, EffectStep::Discard(effect.number)).await
     }
 
