@@ -1,17 +1,18 @@
 //! Nodes of the earlier releases beside today's: mixed clusters, upgrades and rollbacks.
 //!
 //! `.ci/long previous` runs these tests with the last release, and `.ci/long releases` with all that CHANGELOG.md names.
-//! `SWIMRING_TEST_RELEASES` is a directory with their `swimring` programs, each named by its number. `SWIMRING_TEST_ROOMS` has
-//! their example `rooms` likewise.
+//! `SWIMRING_TEST_RELEASES` is a directory with their `swimring` programs, each named by its number. `SWIMRING_TEST_EXAMPLES`
+//! has a directory for each, with its builds of `rooms` and `messages`.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use serde_json::Value;
 
 use self::durable::DurableCluster;
 use crate::at_owner::rooms::deploy_under_load;
-use crate::harness::example::program;
+use crate::harness::example::{Example, program, variables};
+use crate::harness::http::Wire;
 use crate::harness::node::stop_all;
 use crate::harness::redis::served;
 use crate::harness::testbed::{NAMES, start_all};
@@ -25,6 +26,7 @@ mod workload;
 const FIRST: &str = "0.1.0";
 /// The first release whose values follow their keys.
 const FIRST_WITH_COPIES: &str = "0.1.1";
+const FIRST_WITH_ACTORS: &str = "0.1.4";
 /// The first release with `--save`.
 const FIRST_WITH_SAVING: &str = "0.1.2";
 /// The first release with tokens and `--majority`.
@@ -38,6 +40,11 @@ struct Release {
 }
 
 impl Release {
+    fn example(&self, name: &str) -> PathBuf {
+        let directory = std::env::var_os("SWIMRING_TEST_EXAMPLES").expect("SWIMRING_TEST_EXAMPLES names a directory");
+        PathBuf::from(directory).join(&self.number).join(name)
+    }
+
     fn today() -> Self {
         Self { number: env!("CARGO_PKG_VERSION").into(), program: PROGRAM.into() }
     }
@@ -259,12 +266,40 @@ fn status_names_the_release_of_each_member_and_notes_the_mix() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 #[ignore = "needs the programs of earlier releases"]
 async fn no_request_of_a_router_fails_in_an_upgrade_or_a_rollback() {
-    let directory =
-        PathBuf::from(std::env::var_os("SWIMRING_TEST_ROOMS").expect("SWIMRING_TEST_ROOMS names a directory"));
     let today = program("rooms");
     for release in Release::since(FIRST_WITH_ROUTER) {
-        let earlier = directory.join(release.number);
+        let earlier = release.example("rooms");
         deploy_under_load(&earlier, &today).await;
         deploy_under_load(&today, &earlier).await;
+    }
+}
+
+const MESSAGES: [&str; 7] = ["plain", "options", "restyled", "renamed", "json", "long", "deep"];
+
+/// The messages that come back unchanged, for each of two builds as the caller.
+fn delivered_between(first: &Path, second: &Path) -> [Vec<&'static str>; 2] {
+    let testbed = Testbed::new();
+    let first = Example::start(Command::new(first).envs(variables(testbed.identity("a"), None)));
+    let second = Example::start(Command::new(second).envs(variables(testbed.identity("b"), Some(&first))));
+    [&first, &second].map(|caller| {
+        MESSAGES
+            .into_iter()
+            .filter(|name| Wire::request(&caller.http, "GET", &format!("/{name}"), &[]).body == b"same")
+            .collect()
+    })
+}
+
+#[test]
+#[ignore = "needs the programs of earlier releases"]
+fn one_program_gets_every_message_that_an_earlier_release_has_delivered() {
+    let today = program("messages");
+    assert_eq!(delivered_between(&today, &today), [MESSAGES; 2]);
+    for release in Release::since(FIRST_WITH_ACTORS) {
+        let earlier = release.example("messages");
+        let [before, _] = delivered_between(&earlier, &earlier);
+        let mixed = delivered_between(&today, &earlier);
+        println!("{} alone: {before:?}; as the owner and as the caller: {mixed:?}", release.number);
+        assert!(before.contains(&"plain"));
+        assert!(mixed.iter().all(|delivered| before.iter().all(|name| delivered.contains(name))));
     }
 }
