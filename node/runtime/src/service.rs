@@ -3,6 +3,7 @@
 //! A service implements [`tower::Service`], so any tower layer can wrap it. An async function is enough: see
 //! [`handler`].
 
+use std::collections::HashMap;
 use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -10,6 +11,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
+use foldhash::fast::FixedState;
 use swimring_forwarder::wire::Scope;
 use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Config, Instance, Instant, Membership, Name, Phase, Preset, Profile, Settings, Start};
@@ -154,7 +156,7 @@ const SLOW_COST_MAX: Duration = Duration::from_secs(10);
 
 /// The services of a node, by name.
 #[derive(Clone, Default)]
-pub(crate) struct Services(Arc<OrderedMap<Arc<str>, Arc<Entry>>>);
+pub(crate) struct Services(Arc<HashMap<Arc<str>, Arc<Entry>, FixedState>>);
 
 /// A service, and how its calls begin.
 #[doc(hidden)]
@@ -287,6 +289,7 @@ impl Services {
     }
 
     /// Returns the service `name`, if it accepts calls with this scope.
+    #[inline]
     pub(crate) fn find(&self, name: &str, scope: Scope) -> Option<&Arc<Entry>> {
         self.0.get(name).filter(|entry| entry.everywhere || scope == Scope::Owner)
     }

@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::FutureExt;
 use swimring_membership::{Instant, codec};
 use swimring_proto::member_report::TroubleKind;
 use swimring_proto::work::mailbox::{ActorId, Subject};
@@ -52,6 +53,22 @@ struct Incoming {
     subscriber: Option<mpsc::Sender<Bytes>>,
 }
 
+/// A command that its mailbox has taken or refused. It is small, because each call moves it to the heap.
+struct Pending {
+    key: Bytes,
+    envelope: Envelope,
+    is_of_0_1_4: bool,
+    received: Instant,
+    reply_by: Instant,
+    ticket: Ticket,
+    response: Result<oneshot::Receiver<Response>, Verdict>,
+}
+
+enum Begun {
+    Answered(Bytes),
+    Pending(Arc<Swimring>, Pending),
+}
+
 /// The encoded reply, or why there is none.
 type Response = Result<Vec<u8>, Verdict>;
 
@@ -61,11 +78,11 @@ impl Builder {
         let of_streams = Arc::clone(&server);
         let streams = StreamService::new(true, move |stream| Arc::clone(&of_streams).serve_subscription(stream));
         let calls = Entry::built_in(move |request: Request| {
-            let server = Arc::clone(&server);
             let timeout = request.timeout();
             let is_forwarded = request.caller != request.view.me();
             let Request { key, body, context, .. } = request;
-            async move { Ok(server.respond(Incoming { key, timeout, is_forwarded, context, subscriber: None }, body).await) }
+            let begun = server.begin(Incoming { key, timeout, is_forwarded, context, subscriber: None }, body);
+            Arc::clone(&server).respond(begun).map(Ok)
         });
         let service = service_of(declared.name);
         self.add(&service, calls.quick().everywhere()).add_stream_service(&service, streams)
@@ -73,49 +90,29 @@ impl Builder {
 }
 
 impl Server {
-    async fn respond(&self, incoming: Incoming, request: Bytes) -> Bytes {
-        let key = incoming.key.clone();
-        let timeout = incoming.timeout;
-        let Some(node) = self.node.if_running() else { return enclose(&Verdict::Moved, &[]) };
-        let Some((head, body)) = open(request) else { return enclose(&Verdict::UnknownCommand, &[]) };
+    /// Puts a command into its mailbox.
+    fn begin(&self, incoming: Incoming, request: Bytes) -> Begun {
+        let Incoming { key, timeout, is_forwarded, context, subscriber } = incoming;
+        let answered = |verdict, body: &[u8]| Begun::Answered(enclose(&verdict, body));
+        let Some(node) = self.node.if_running() else { return answered(Verdict::Moved, &[]) };
+        let Some((head, body)) = open(request) else { return answered(Verdict::UnknownCommand, &[]) };
         let is_of_0_1_4 = matches!(head, RequestHead::ForKey | RequestHead::ForShard(_));
         let plain = |shard| Envelope { shard, format: Format::Positional, timeout, sender: None, not_before: None };
         let envelope = match head {
             RequestHead::ForKey => plain(None),
             RequestHead::ForShard(shard) => plain(Some(shard)),
             RequestHead::Command(envelope) => Envelope { timeout: timeout.min(envelope.timeout), ..envelope },
-            RequestHead::Blockers(shard) => return enclose(&Verdict::Replied, &self.encode_blockers(&key, shard)),
+            RequestHead::Blockers(shard) => return answered(Verdict::Replied, &self.encode_blockers(&key, shard)),
         };
-        let now = node.host.clock().now();
-        let measurement = self.meter.get_or_init(|| Meter::of_actor(self.declared.name, node.host.clock())).begin(now);
-        let response = self.post(now, &node, incoming, envelope, body).await;
-        measurement.end(ending_of(&response));
-        match response {
-            Ok(reply) => enclose(&Verdict::Replied, &reply),
-            Err(verdict) => {
-                self.note_refusal(&node, &key, &verdict);
-                enclose(&if is_of_0_1_4 { verdict.for_0_1_4() } else { verdict }, &[])
-            }
-        }
-    }
-
-    async fn post(
-        &self,
-        now: Instant,
-        node: &Swimring,
-        incoming: Incoming,
-        envelope: Envelope,
-        body: Bytes,
-    ) -> Response {
-        let Incoming { key, is_forwarded, context, subscriber, .. } = incoming;
         let clock = node.host.clock();
         // An alarm may come from a node whose clock is ahead.
         if envelope.not_before.is_some_and(|due| clock.time_of_day() < due) {
-            return Err(Verdict::Moved);
+            return answered(Verdict::Moved, &[]);
         }
+        let now = clock.now();
         let reply_by = now + (envelope.timeout - envelope.timeout / RESERVED_PART);
         let ticket = Ticket::default();
-        let (reply, mut response) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         let letter = Letter {
             key: key.clone(),
             body,
@@ -129,13 +126,35 @@ impl Server {
             reply,
             subscriber,
         };
-        self.deliver(now, envelope.shard, letter)?;
+        let response = self.deliver(now, envelope.shard, letter).map(|()| response);
+        Begun::Pending(node, Pending { key, envelope, is_of_0_1_4, received: now, reply_by, ticket, response })
+    }
+
+    async fn respond(self: Arc<Self>, mut begun: Begun) -> Bytes {
+        let (node, command) = match &mut begun {
+            Begun::Answered(response) => return response.clone(),
+            Begun::Pending(node, command) => (node, command),
+        };
+        let meter = self.meter.get_or_init(|| Meter::of_actor(self.declared.name, node.host.clock()));
+        let measurement = meter.begin(command.received);
+        let response = self.wait_for_actor(node, command).await;
+        measurement.end(ending_of(&response));
+        match response {
+            Ok(reply) => enclose(&Verdict::Replied, &reply),
+            Err(verdict) => {
+                self.note_refusal(node, &command.key, &verdict);
+                enclose(&if command.is_of_0_1_4 { verdict.for_0_1_4() } else { verdict }, &[])
+            }
+        }
+    }
+
+    async fn wait_for_actor(&self, node: &Swimring, command: &mut Pending) -> Response {
+        let response = command.response.as_mut().map_err(|refusal| refusal.clone())?;
+        let giving_up = node.host.calls().within(self.give_up(node, &command.key, &command.envelope, command.reply_by));
         let response = tokio::select! {
             biased;
-            response = &mut response => response,
-            verdict = node.host.calls().within(self.give_up(node, &key, &envelope, reply_by)) => {
-                if ticket.redeem() { Ok(Err(verdict)) } else { response.await }
-            }
+            response = &mut *response => response,
+            verdict = giving_up => if command.ticket.redeem() { Ok(Err(verdict)) } else { response.await },
         };
         response.unwrap_or(Err(Verdict::Moved))
     }
@@ -201,7 +220,7 @@ impl Server {
             context: Bytes::new(),
             subscriber: Some(subscriber),
         };
-        let response = self.respond(incoming, request);
+        let response = Arc::clone(&self).respond(self.begin(incoming, request));
         let in_use = async {
             match &self.mailboxes {
                 Mailboxes::OfKeys(owner) => owner.keep_in_use(&key).await,

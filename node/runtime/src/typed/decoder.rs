@@ -105,8 +105,9 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Decoder<'_, D> {
         deserialize_enum(name: &'static str, variants: Names) as Part::Named(variants, None);
     }
 
+    #[inline]
     fn deserialize_identifier<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
-        self.inner.deserialize_identifier(Decoder { inner: visitor, level: self.level })
+        self.inner.deserialize_identifier(NameVisitor { inner: visitor, level: &self.level })
     }
 
     /// It is written as an empty list, so it does not count as a nil.
@@ -120,6 +121,12 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Decoder<'_, D> {
 }
 
 macro_rules! visit_scalars {
+    () => {
+        visit_scalars! {
+            visit_bool(bool) visit_i8(i8) visit_i16(i16) visit_i32(i32) visit_i64(i64) visit_u8(u8) visit_u16(u16) visit_u32(u32)
+            visit_u64(u64) visit_f32(f32) visit_f64(f64) visit_str(&str) visit_bytes(&[u8]) visit_borrowed_bytes(&'de [u8])
+        }
+    };
     ($($method:ident($type:ty))*) => {$(
         #[inline]
         fn $method<E: Error>(self, value: $type) -> Result<Self::Value, E> {
@@ -128,17 +135,20 @@ macro_rules! visit_scalars {
     )*};
 }
 
-impl<'de, V: Visitor<'de>> Visitor<'de> for Decoder<'_, V> {
+/// Visits the name of a field or a variant.
+struct NameVisitor<'l, V> {
+    inner: V,
+    level: &'l Level<'l>,
+}
+
+impl<'de, V: Visitor<'de>> Visitor<'de> for NameVisitor<'_, V> {
     type Value = V::Value;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.inner.expecting(f)
     }
 
-    visit_scalars! {
-        visit_bool(bool) visit_i8(i8) visit_i16(i16) visit_i32(i32) visit_i64(i64) visit_u8(u8) visit_u16(u16) visit_u32(u32)
-        visit_u64(u64) visit_f32(f32) visit_f64(f64) visit_str(&str) visit_bytes(&[u8]) visit_borrowed_bytes(&'de [u8])
-    }
+    visit_scalars!();
 
     #[inline]
     fn visit_borrowed_str<E: Error>(self, text: &'de str) -> Result<V::Value, E> {
@@ -148,6 +158,22 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for Decoder<'_, V> {
         })
     }
 
+    /// A flattened map can have such a key.
+    fn visit_unit<E: Error>(self) -> Result<V::Value, E> {
+        NilDeserializer::inside(self.level.reading.next_nil()).deserialize_any(self.inner)
+    }
+}
+
+impl<'de, V: Visitor<'de>> Visitor<'de> for Decoder<'_, V> {
+    type Value = V::Value;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.inner.expecting(f)
+    }
+
+    visit_scalars!();
+    visit_scalars!(visit_borrowed_str(&'de str));
+
     fn visit_unit<E: Error>(self) -> Result<V::Value, E> {
         NilDeserializer::inside(self.level.reading.next_nil()).deserialize_any(self.inner)
     }
@@ -156,6 +182,7 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for Decoder<'_, V> {
         NilDeserializer::inside(self.level.reading.next_nil()).deserialize_option(self.inner)
     }
 
+    #[inline]
     fn visit_some<D: Deserializer<'de>>(self, deserializer: D) -> Result<V::Value, D::Error> {
         self.inner.visit_some(self.level.wrap(Part::Other, deserializer))
     }
@@ -164,10 +191,12 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for Decoder<'_, V> {
         self.inner.visit_newtype_struct(self.level.below::<D::Error>()?.wrap(Part::Other, deserializer))
     }
 
+    #[inline]
     fn visit_seq<A: SeqAccess<'de>>(self, access: A) -> Result<V::Value, A::Error> {
         self.inner.visit_seq(Decoder { inner: access, level: self.level.below::<A::Error>()? })
     }
 
+    #[inline]
     fn visit_map<A: MapAccess<'de>>(self, access: A) -> Result<V::Value, A::Error> {
         let part = match self.level.part {
             Part::Named(fields, _) if access.size_hint() == Some(fields.len()) => Part::Named(fields, Some(0)),
@@ -176,6 +205,7 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for Decoder<'_, V> {
         self.inner.visit_map(self.level.below::<A::Error>()?.wrap(part, access))
     }
 
+    #[inline]
     fn visit_enum<A: EnumAccess<'de>>(self, access: A) -> Result<V::Value, A::Error> {
         self.inner.visit_enum(Decoder { inner: access, level: self.level.below::<A::Error>()? })
     }

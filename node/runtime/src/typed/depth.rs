@@ -12,6 +12,9 @@ pub(super) const DECODED_MAX: u32 = 2 * ENCODED_MAX + 1;
 const SHALLOW: u32 = 48;
 /// The levels and the bytes of the further stacks. Only the pages in use take memory.
 const STACKS: [(u32, usize); 2] = [(512, 64 << 20), (DECODED_MAX, 1 << 30)];
+const TOO_DEEP: &str = "it is nested more than 16,384 levels deep";
+
+type Attempt<'a> = &'a mut dyn FnMut(&DepthLimit) -> Result<(), String>;
 
 /// How many levels fit on the present stack.
 pub(super) struct DepthLimit {
@@ -30,25 +33,28 @@ impl DepthLimit {
             return Ok(());
         }
         self.is_exceeded.set(true);
-        Err("it is nested more than 16,384 levels deep")
+        Err(TOO_DEEP)
     }
 }
 
 /// Runs `attempt`, and again on a larger stack whenever it has exceeded its limit.
-pub(super) fn with_room(
-    levels_max: u32,
-    attempt: &mut dyn FnMut(&DepthLimit) -> Result<(), String>,
-) -> Result<(), String> {
-    let mut limit = DepthLimit::new(SHALLOW);
-    let mut result = attempt(&limit);
+#[inline]
+pub(super) fn with_room(levels_max: u32, attempt: Attempt<'_>) -> Result<(), String> {
+    let limit = DepthLimit::new(SHALLOW);
+    let result = attempt(&limit);
+    if limit.is_exceeded.get() { on_own_stack(levels_max, attempt) } else { result }
+}
+
+#[cold]
+fn on_own_stack(levels_max: u32, attempt: Attempt<'_>) -> Result<(), String> {
     for (levels, bytes) in STACKS {
-        if !limit.is_exceeded.get() {
-            break;
-        }
         let stack =
             DefaultStack::new(bytes).map_err(|error| format!("its deep nesting needs a larger stack: {error}"))?;
-        limit = DepthLimit::new(levels.min(levels_max));
-        result = corosensei::on_stack(stack, || attempt(&limit));
+        let limit = DepthLimit::new(levels.min(levels_max));
+        let result = corosensei::on_stack(stack, || attempt(&limit));
+        if !limit.is_exceeded.get() {
+            return result;
+        }
     }
-    result
+    Err(TOO_DEEP.into())
 }

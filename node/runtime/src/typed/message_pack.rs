@@ -35,6 +35,7 @@ fn serialize(value: &impl Serialize, mode: BytesMode, bytes: &mut Vec<u8>) -> Re
     value.serialize(&mut serializer).map_err(|problem| problem.to_string())
 }
 
+#[inline]
 pub(super) fn encode(value: &(impl Serialize + ?Sized)) -> Result<Encoded, Unencodable> {
     let mut encoded = write(&|writing, bytes| serialize(&Encoder::new(value, writing), BytesMode::Normal, bytes))?;
     if encoded.bytes.first() == Some(&NIL) {
@@ -56,6 +57,7 @@ pub fn encode_packed(value: &impl Serialize) -> Result<Vec<u8>, Unencodable> {
 
 type Write<'a> = &'a dyn Fn(&Writing<'_>, &mut Vec<u8>) -> Result<(), String>;
 
+#[inline]
 fn write(attempt: Write<'_>) -> Result<Encoded, Unencodable> {
     let mut encoded = Encoded { bytes: Vec::with_capacity(256), skips_fields: false };
     let written = with_room(ENCODED_MAX, &mut |depth_limit| {
@@ -81,6 +83,7 @@ pub fn embed(before: &[u8], value: &[u8], after: &[u8]) -> Vec<u8> {
 }
 
 /// Tries each of the `matchings` in turn. The error is that of the first, and may quote the value.
+#[inline]
 pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8], matchings: &[Matching]) -> Result<Decoded<T>, String> {
     let mut value = None;
     let loss = read(bytes, matchings, &mut |bytes, reading| {
@@ -114,6 +117,7 @@ fn read(bytes: &[u8], matchings: &[Matching], attempt: Read<'_>) -> Result<Optio
     Err(first_error.unwrap_or_default())
 }
 
+#[inline]
 fn read_once(bytes: &[u8], matching: Matching, nils: Option<&Nils>, attempt: Read<'_>) -> Result<Option<Loss>, String> {
     let mut loss = None;
     with_room(DECODED_MAX, &mut |depth_limit| {

@@ -17,7 +17,11 @@ use crate::service::{Handler, Request, ServiceError, handler};
 const MARKER: &[u8] = b"\xffN";
 
 fn encode(value: &impl Serialize) -> Result<Bytes, Unencodable> {
-    Ok([MARKER, &Format::Named.encode(value)?].concat().into())
+    let encoded = Format::Named.encode(value)?;
+    let mut body = Vec::with_capacity(MARKER.len() + encoded.len());
+    body.extend_from_slice(MARKER);
+    body.extend_from_slice(&encoded);
+    Ok(body.into())
 }
 
 fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, String> {

@@ -42,6 +42,7 @@ impl Nils {
         self.wrapped.binary_search_by_key(&index, |nil| nil.index).map_or(0, |found| self.wrapped[found].somes)
     }
 
+    #[inline]
     pub(super) fn append_to(&self, value: &mut Vec<u8>) {
         if !self.wrapped.is_empty() {
             value.extend(HEAD);

@@ -153,7 +153,8 @@ impl From<Overload> for Verdict {
 
 /// A head, after its length in two bytes, and a body.
 pub fn enclose(head: &impl Serialize, body: &[u8]) -> Bytes {
-    let mut bytes = Vec::with_capacity(3 + body.len());
+    const USUAL_HEAD_BYTES: usize = 24;
+    let mut bytes = Vec::with_capacity(USUAL_HEAD_BYTES + body.len());
     bytes.extend([0; 2]);
     codec::encode(head, &mut bytes);
     let length = u16::try_from(bytes.len() - 2).expect("heads are short");
