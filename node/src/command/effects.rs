@@ -72,6 +72,13 @@ pub(super) fn run(args: &EffectsArgs) -> Result<ExitCode, Failure> {
     let mut listing = Listing { effects: Vec::new() };
     let may_have_more = loop {
         let page: Listing = runtime.block_on(request(&address, token.as_deref(), method.clone(), &path))?;
+        // A node of an earlier release lists retired alarms, but cannot discard them.
+        if page.effects.last().zip(listing.effects.last()).is_some_and(|(new, old)| new.id == old.id) {
+            return Err(Failure(
+                PROBLEM_FOUND,
+                "the node has not discarded them: ask one of the newest release".into(),
+            ));
+        }
         let is_full = page.effects.len() >= LISTED_MAX;
         listing.effects.extend(page.effects);
         if !is_full || !args.discard {
