@@ -5,6 +5,7 @@ use std::any::type_name;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::losses::Loss;
 use super::message_pack::{self, Decoded};
 pub use super::message_pack::{NIL, embed, encode_packed};
 pub use super::readers::Readers;
@@ -41,9 +42,14 @@ impl Format {
         }
     }
 
-    /// Refuses a value that would be stored, and could never be read.
-    pub fn check_readable<T: DeserializeOwned>(self, bytes: &[u8]) -> Result<(), Unencodable> {
-        self.decode::<T>(bytes).map(drop).map_err(|why| Unencodable(Cause::Unreadable(type_name::<T>(), why)))
+    /// Refuses a value that would be stored, and could never be read. Warns if it is read as another value.
+    pub fn check_readable<T: Serialize + DeserializeOwned>(self, bytes: &[u8]) -> Result<(), Unencodable> {
+        let read: T = self.decode(bytes).map_err(|why| Unencodable(Cause::Unreadable(type_name::<T>(), why)))?;
+        // The bytes themselves depend on the order of hash maps.
+        if self == Self::Named && self.encode(&read)?.len() != bytes.len() {
+            Loss::OtherValue.warn_once(type_name::<T>());
+        }
+        Ok(())
     }
 }
 

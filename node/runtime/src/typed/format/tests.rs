@@ -9,7 +9,6 @@ use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
 use super::*;
-use crate::typed::losses::Loss;
 
 #[derive(PartialEq, Debug, Serialize, Deserialize)]
 enum Command {
@@ -219,5 +218,19 @@ fn a_deep_value_arrives_on_a_small_stack_and_a_deeper_one_is_refused() {
         let value = nested(levels);
         let arrived = Format::Named.encode(&value).map(|bytes| count_levels(Format::Named.decode(&bytes).unwrap()));
         assert_eq!(arrived.ok(), Some(count_levels(value)).filter(|_| levels <= 16_384));
+    }
+}
+
+#[test]
+fn a_stored_value_that_is_read_as_another_one_is_reported_with_its_type() {
+    #[derive(Serialize, Deserialize)]
+    #[serde(untagged)]
+    enum Id {
+        Number(u128),
+        Name(String),
+    }
+    for (id, is_reported) in [(Id::Name("a".into()), false), (Id::Number(65), true)] {
+        Format::Named.check_readable::<Id>(&Format::Named.encode(&id).unwrap()).unwrap();
+        assert_eq!(Loss::OtherValue.was_reported_for(type_name::<Id>()), is_reported);
     }
 }
