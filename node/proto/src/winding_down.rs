@@ -272,6 +272,10 @@ impl WindDown {
         Shutdown::new(began, self.policy.grace)
     }
 
+    pub fn began(&self) -> Instant {
+        self.began
+    }
+
     pub fn grace(&self) -> Duration {
         self.policy.grace
     }

@@ -124,3 +124,22 @@ fn nodes_without_tasks_keep_their_stores_open_for_an_application_that_has_none()
         stop_and_start_all(&sim, Way::Server, SECOND / 20).await;
     });
 }
+
+#[test]
+fn a_dead_member_does_not_hold_the_others_for_their_grace_period() {
+    for with_store in [saving, syncing] {
+        crate::seeds([0]).run(async |sim| {
+            sim.start(3, move |builder| with_tasks(with_store(builder))).await;
+            sim.kill(2).await;
+            sleep(10 * SECOND).await;
+            let counters = sim.node(0).actors(COUNTERS);
+            join_all((0..KEYS).map(async |key| counters.call(key.to_string(), &()).await.unwrap())).await;
+            sim.on_shutdown(async |_, node| assert_eq!(node.leave(GRACE).await, Unfinished::default()));
+            let stops = join_all([0, 1].map(|number| sim.leave(number)));
+            tokio::time::timeout(SAVE_TAKES + 6 * SECOND, stops).await.unwrap();
+            join_all((0..3).map(|number| sim.restart(number))).await;
+            sim.settled().await;
+            assert_all_there(&sim.node(0)).await;
+        });
+    }
+}

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, OptionFuture};
-use swimring_membership::{Instant, Phase};
+use swimring_membership::{Instant, Member, Phase, StopStage};
 use swimring_proto::shutdown::{POLL_EVERY, ShutdownStep, Unfinished};
 use swimring_proto::winding_down::{Cordon, Others, StopPolicy, WindDown};
 use tokio::sync::oneshot;
@@ -16,6 +16,8 @@ use crate::log_event;
 
 /// How long a node that leaves waits until the other voters can do without its vote.
 const VOTE_HANDED_OVER_WITHIN: Duration = Duration::from_secs(5);
+/// How long a node that saves its values waits for members that are down, if no other one could take them.
+const ABSENT_AWAITED_FOR: Duration = Duration::from_secs(5);
 /// How long the gossip thread may take to say goodbye.
 const GOODBYE_MAX: Duration = Duration::from_millis(200);
 /// How long the gossip thread may take to end.
@@ -84,13 +86,15 @@ impl Host {
         calls.long_streams.leaving.cancel();
         let mut cut_off = Unfinished::default();
         let mut unsaved_tasks = 0;
+        let absent_until = wound_down.began() + ABSENT_AWAITED_FOR;
         let votes_until = clock.now() + VOTE_HANDED_OVER_WITHIN;
         loop {
             self.give_last_call_before(shutdown.last(), wound_down.grace());
             self.publish_stage(self.stage_of_tasks()).await;
             let unfinished = calls.unfinished();
             let is_voter = clock.now() < votes_until && self.is_needed_as_voter();
-            let has_leftovers = self.keeper().is_some_and(Keeper::has_leftovers);
+            let has_leftovers = self.keeper().is_some_and(Keeper::has_leftovers)
+                && (clock.now() < absent_until || !self.may_keep_its_files());
             shutdown.note_entries(is_voter || has_leftovers || !work.is_finished() || work.await_unannounced_saves());
             match shutdown.next(clock.now(), unfinished, calls.connections().open_count()) {
                 ShutdownStep::GiveUpKeys => self.ask_by(shutdown.last(), ControlRequest::Drain).await,
@@ -126,6 +130,16 @@ impl Host {
         self.close().await;
         unsaved_tasks += work.unsaved.load(Ordering::Relaxed);
         Unfinished { own: cut_off.own + unsaved_tasks, ..cut_off }
+    }
+
+    /// Whether no running member would take this node's values, and they outlast its process.
+    fn may_keep_its_files(&self) -> bool {
+        let would_take = |member: &Member| {
+            member.state.is_present() && member.record.phase() != Phase::Draining && member.record.profile().weight > 0
+        };
+        !self.view().members().any(would_take)
+            && self.stage_of_tasks() == StopStage::Finished
+            && self.keeper().and_then(Keeper::counts).is_some_and(|data| data.saving.is_some())
     }
 
     /// An actor has failed or was dropped. If that belongs to the node's departure, [`leave`](Self::leave) reports it.
