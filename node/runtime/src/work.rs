@@ -27,6 +27,7 @@ pub mod keys;
 pub mod letters;
 pub mod mailboxes;
 pub mod shards;
+pub mod spacing;
 #[doc(hidden)]
 pub mod times;
 pub mod troubles;
@@ -154,6 +155,8 @@ pub struct Work {
     /// Cancelled a few seconds before `cut_off`.
     pub last_call: CancellationToken,
     live: Arc<Lock<Vec<Arc<KeyOwner>>>>,
+    /// Of the watchers that subscribe again.
+    pub resubscriptions: Arc<spacing::Spacing>,
     pub troubles: Arc<troubles::Troubles>,
     /// The actors that have failed or were dropped since the node began to give up its keys.
     pub(crate) unsaved: Arc<AtomicUsize>,
@@ -174,6 +177,7 @@ impl Work {
                 jobs: Arc::default(),
                 last_call: token(),
                 live: Arc::default(),
+                resubscriptions: Arc::default(),
                 troubles: Arc::default(),
                 unsaved: Arc::default(),
             },

@@ -9,7 +9,7 @@ use swimring_proto::work::mailbox::{ActorId, Subject};
 use swimring_runtime::calls::CallOptions;
 use swimring_runtime::typed::CallError;
 use swimring_runtime::typed::format::{BY_POSITION, Format};
-use swimring_runtime::work::letters::{Envelope, RequestHead, Verdict, enclose, open};
+use swimring_runtime::work::letters::{DEFERRED, Envelope, RequestHead, Verdict, enclose, open};
 use swimring_runtime::work::shards::{ShardId, Wanted};
 
 use super::cycles::Waiting;
@@ -22,6 +22,8 @@ use crate::{NodeId, NotExecuted, StreamRequest, Swimring, Unknown};
 pub(super) const TIMEOUT: Duration = Duration::from_secs(15);
 /// The pauses between attempts.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(2), Duration::from_millis(100));
+/// Thousands of commands may wait for one actor, and their attempts must leave it time to work.
+const BACKOFF_IF_DEFERRED: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_millis(800));
 
 /// The way of one command.
 pub(super) struct Route<'a> {
@@ -109,16 +111,21 @@ impl<'a> Route<'a> {
     {
         let clock = self.node.host.clock();
         let deadline = clock.now() + self.timeout;
-        let mut pause = BACKOFF.pause(0);
+        let mut pause = Duration::ZERO;
         loop {
-            let error = match self.deliver_once(deadline, &encode, &send).await {
-                // An attempt just before the deadline would end as "may have run".
-                Err(error) if self.is_retried(&error) && clock.now() + 2 * pause < deadline => error,
-                result => return result,
+            let (error, backoff) = match self.deliver_once(deadline, &encode, &send).await {
+                Ok(Some(replied)) => return Ok(replied),
+                Ok(None) => (ActorError::Busy, BACKOFF_IF_DEFERRED),
+                Err(error) if self.is_retried(&error) => (error, BACKOFF),
+                Err(error) => return Err(error),
             };
+            pause = backoff.after(pause);
+            // An attempt just before the deadline would end as "may have run".
+            if clock.now() + 2 * pause >= deadline {
+                return Err(error);
+            }
             tracing::trace!(live = self.name, %error, "routing a command again");
             self.node.host.calls().within(clock.wait_until(clock.now() + pause)).await;
-            pause = BACKOFF.after(pause);
         }
     }
 
@@ -136,12 +143,13 @@ impl<'a> Route<'a> {
         !self.node.view().members().any(|member| starts_tasks(member, service))
     }
 
+    /// `None`: the owner has deferred the command.
     async fn deliver_once<T, F>(
         &self,
         deadline: Instant,
         encode: &impl Encode,
         send: &impl Fn(Attempt) -> F,
-    ) -> Result<(Replied, T), ActorError>
+    ) -> Result<Option<(Replied, T)>, ActorError>
     where
         F: Future<Output = Result<(Bytes, T), ActorError>>,
     {
@@ -161,8 +169,11 @@ impl<'a> Route<'a> {
             let request = enclose(&head, &command);
             drop(command);
             let (response, rest) = send(Attempt { to, request, deadline }).await?;
+            if response == DEFERRED {
+                return Ok(None);
+            }
             match reply_in(response) {
-                Ok(Some(body)) => return Ok((Replied { format, body }, rest)),
+                Ok(Some(body)) => return Ok(Some((Replied { format, body }, rest))),
                 Ok(None) => {}
                 // 0.1.5 takes such a command only in the request of 0.1.4.
                 Err(ActorError::Invalid(_)) if lacks_names => {}
@@ -246,7 +257,7 @@ fn reply_in(response: Bytes) -> Result<Option<Bytes>, ActorError> {
         Verdict::ReplyTooLong => Err(CallError::Executed("the reply has more than 16 MiB".into()).into()),
         Verdict::Unanswered => Err(ActorError::Unanswered),
         Verdict::Undecodable(why) => Err(ActorError::Invalid(format!("the owner cannot decode this command: {why}"))),
-        Verdict::Busy => Err(ActorError::Busy),
+        Verdict::Busy | Verdict::Deferred => Err(ActorError::Busy),
         Verdict::Cycle(names) => Err(ActorError::Cycle(names)),
         Verdict::Refused(why) => Err(ActorError::Refused(why)),
     }

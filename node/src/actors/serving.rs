@@ -15,7 +15,7 @@ use swimring_runtime::service::Entry;
 use swimring_runtime::telemetry::meter::{Ending, Meter};
 use swimring_runtime::typed::format::Format;
 use swimring_runtime::work::keys::KeyOwner;
-use swimring_runtime::work::letters::{Envelope, Letter, RequestHead, Ticket, Verdict, enclose, open};
+use swimring_runtime::work::letters::{DEFERRED, Envelope, Letter, RequestHead, Ticket, Verdict, enclose, open};
 use swimring_runtime::work::mailboxes::ShardMailboxes;
 use swimring_runtime::work::shards::ShardId;
 use tokio::sync::{mpsc, oneshot};
@@ -141,6 +141,7 @@ impl Server {
         measurement.end(ending_of(&response));
         match response {
             Ok(reply) => enclose(&Verdict::Replied, &reply),
+            Err(Verdict::Deferred) if !command.is_of_0_1_4 => DEFERRED.into(),
             Err(verdict) => {
                 self.note_refusal(node, &command.key, &verdict);
                 enclose(&if command.is_of_0_1_4 { verdict.for_0_1_4() } else { verdict }, &[])
@@ -241,7 +242,7 @@ impl Server {
 fn ending_of(response: &Response) -> Option<Ending> {
     match response {
         Ok(_) => Some(Ending::Ok),
-        Err(Verdict::Moved) => None,
+        Err(Verdict::Moved | Verdict::Deferred) => None,
         Err(Verdict::Refused(_)) => Some(Ending::Refused),
         Err(Verdict::Busy | Verdict::MailboxFull | Verdict::TooManyTasks) => Some(Ending::Overloaded),
         Err(_) => Some(Ending::Error),

@@ -20,6 +20,8 @@ use crate::{Swimring, Unknown};
 
 /// The time from one subscription of a watcher to the next. It grows while they fail.
 const RESUBSCRIBE: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
+/// Between the watchers of a node that have lost their task. All at once, they would delay the saves of the same deploy.
+const RESUBSCRIBE_GAP: Duration = Duration::from_millis(1);
 /// How often in a row a watcher loses an owner while it subscribes, before it reports that.
 const LOST_OWNERS_MAX: u32 = 3;
 
@@ -142,6 +144,10 @@ impl<C: Serialize, R: DeserializeOwned, E: DeserializeOwned> Following<C, R, E> 
 
     async fn subscribe(&mut self) -> Result<R, ActorError> {
         let host = &self.client.node.host;
+        if self.events.take().is_some() {
+            let turn = host.work().resubscriptions.take_turn(host.clock().now(), RESUBSCRIBE_GAP);
+            self.subscribes_at = self.subscribes_at.max(turn);
+        }
         if host.clock().now() < self.subscribes_at {
             host.calls().within(host.clock().wait_until(self.subscribes_at)).await;
         }

@@ -139,7 +139,12 @@ impl<L: Posted> Mailbox<L> {
         if self.is_full(capacity) {
             return Err(Overload::Full);
         }
-        let commands = u32::try_from(self.letters.len() + 1).unwrap_or(u32::MAX);
+        let ahead = match capacity {
+            // The arrival of a burst slows the task down, so its pace says little about the end of a long queue.
+            Capacity::Memory => self.letters.len().min(LETTERS_MIN),
+            Capacity::Commands(_) => self.letters.len(),
+        };
+        let commands = u32::try_from(ahead + 1).unwrap_or(u32::MAX);
         if self.pace.saturating_mul(commands) > letter.reply_by().since(now) {
             return Err(Overload::Behind);
         }
@@ -330,7 +335,7 @@ mod tests {
         let mut mailbox = Mailbox::default();
         while mailbox.push(at(0), at(15), Capacity::Memory).is_ok() {}
         assert_eq!(mailbox.letters.len(), 4_096);
-        for now in [at(0), at(0) + SECOND / 2] {
+        for now in [at(0), at(2)] {
             assert!(mailbox.poll(now, Waker::noop()).is_ready());
             assert_eq!(mailbox.push(now, at(15), Capacity::Memory), Ok(()));
         }

@@ -126,7 +126,13 @@ pub enum Verdict {
     Cycle(String),
     /// With the task's reason.
     Refused(String),
+    /// It travels as [`DEFERRED`].
+    #[serde(skip)]
+    Deferred,
 }
+
+/// The response that tells a caller to keep its command for a while. 0.1.5 reads it as [`Verdict::Busy`].
+pub const DEFERRED: &[u8] = &[2, 0, 9, 1];
 
 impl Verdict {
     /// The closest one that 0.1.4 knows.
@@ -134,7 +140,7 @@ impl Verdict {
     pub fn for_0_1_4(self) -> Self {
         match self {
             Self::Undecodable(_) => Self::UnknownCommand,
-            Self::Busy | Self::Cycle(_) => Self::MailboxFull,
+            Self::Busy | Self::Deferred | Self::Cycle(_) => Self::MailboxFull,
             Self::Refused(why) => Self::NotStarted(why),
             known => known,
         }
@@ -146,7 +152,7 @@ impl From<Overload> for Verdict {
         match overload {
             Overload::Full => Self::MailboxFull,
             Overload::Behind => Self::Busy,
-            Overload::Deferred => Self::Moved,
+            Overload::Deferred => Self::Deferred,
         }
     }
 }
@@ -201,6 +207,7 @@ mod tests {
         assert_eq!(enclose(&Verdict::Cycle("e".into()), b""), [3, 0, 10, 1, b'e'][..]);
         assert_eq!(enclose(&Verdict::Refused("e".into()), b""), [3, 0, 11, 1, b'e'][..]);
         assert_eq!(open(vec![2, 0, 6, 9, b'r'].into()), Some((Verdict::UnknownCommand, "r".into())));
+        assert_eq!(open(DEFERRED.into()), Some((Verdict::Busy, Bytes::new())));
         assert_eq!(open::<Verdict>(vec![2, 0, 1].into()), None);
     }
 
