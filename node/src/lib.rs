@@ -95,8 +95,6 @@
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 #[cfg(feature = "library")]
-pub mod actors;
-#[cfg(feature = "library")]
 mod builder;
 #[cfg(any(feature = "admin", feature = "router"))]
 mod byte_stream;
@@ -133,6 +131,10 @@ pub mod test_kit;
 pub mod values;
 #[cfg(feature = "library")]
 pub mod work;
+
+// rustdoc lists the methods of `Builder` in the order of the modules, and its constructors come first.
+#[cfg(feature = "library")]
+pub mod actors;
 
 #[cfg(feature = "library")]
 #[doc(inline)]

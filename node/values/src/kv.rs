@@ -82,6 +82,7 @@ impl Store {
     ///
     /// # Errors
     /// If the body is not a command, or the store is full.
+    #[doc(hidden)]
     pub async fn serve(self, request: Request) -> Result<Bytes, ServiceError> {
         match self.serve_as_service(request).await {
             Ok(body) => Ok(body),

@@ -25,6 +25,7 @@ impl Store {
     /// removes expired values, and moves entries to other nodes and back.
     ///
     /// If the node has another store already, or its calls carry less than 1 MiB, this one drops the values whose keys move away.
+    #[doc(hidden)]
     pub fn follow(self, node: impl Into<Values>) -> impl Future<Output = ()> + Send {
         let values = node.into();
         let calls = values.calls();
