@@ -16,7 +16,7 @@ use super::{ActorError, Declaration};
 use crate::{Attempt, Builder, CALL_TIMEOUT_MAX, Effect, EffectResult, Map, Method, NodeHandle, Swimring, Turn};
 
 /// With `None`, it removes the alarm.
-const SET: Method<Alarm, Option<Alarm>, ()> = Method::new("swimring.alarm.set");
+const SET: Method<Alarm, Option<Alarm>, ()> = Method::new(alarm::SET);
 const RING: Method<Alarm, (), ()> = Method::new(alarm::TIMER);
 const END: Method<Alarm, Serial, ()> = Method::new("swimring.alarm.end");
 /// The limit is for each kind of actor. They limit their own loads, so it only has to cover many slow commands.

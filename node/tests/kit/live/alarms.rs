@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use serde::{Deserialize, Serialize};
 use swimring::test_kit::Sim;
-use swimring::{Activation, Builder, Live, LiveError, Map};
+use swimring::{Activation, Builder, Live, LiveError, Map, Store, StoreLimits};
 use swimring_runtime::lock::Lock;
 use tokio::time::sleep;
 
@@ -161,6 +161,28 @@ fn every_alarm_rings_through_a_deploy_and_crashes() {
 #[test]
 fn every_alarm_rings_under_the_majority_rule() {
     crate::seeds([0]).run(async |sim| ring_through_a_deploy_and_crashes(sim, "--majority").await);
+}
+
+#[test]
+fn an_alarm_can_set_its_successor_in_a_full_store() {
+    crate::seeds([0]).run(async |sim| {
+        let rings = Rings::default();
+        let shared = rings.clone();
+        let task = move |live| shared.sleeper(live);
+        let store = || Store::with_limits(StoreLimits { entries_max: 1_000, bytes_max: 2_000 });
+        let node = sim.start(1, move |builder| builder.store(store()).actors(SLEEPERS, task.clone())).await.remove(0);
+        node.actors(SLEEPERS).call("repeats", &Command::WakeAfter(SECOND)).await.unwrap();
+        let ballast: Map<str, u8> = node.map("ballast");
+        let mut keys = 0..;
+        while ballast.put(&keys.next().unwrap().to_string(), &0).await.is_ok() {}
+        sleep(10 * SECOND).await;
+        let lateness = Vec::from_iter(rings.0.lock().iter().map(|(_, late)| *late));
+        assert!(lateness.len() == 3 && lateness.iter().all(|late| *late < SECOND / 2), "{lateness:?}");
+        assert_eq!(
+            swimring::test_kit::driven::problems(&node).await.iter().find(|found| found.kind == "live_failing"),
+            None
+        );
+    });
 }
 
 const HANGING: Live<(), ()> = Live::new("hanging").alarms();

@@ -13,6 +13,7 @@ use super::stored::{StoredKeys, found};
 use super::wire::{Action, CopyPolicy, EffectStep, Failure, InGap, MAP_NAME_BYTES_MAX, Operation, Reply, SERVICE};
 use super::{Encoding, MapError};
 use crate::encode;
+use crate::replica::stored::alarm;
 use crate::replica::stored::entity::NO_NOTES;
 use crate::replica::stored::entries;
 use crate::replica::{Basis, Reserve};
@@ -214,9 +215,12 @@ fn write(
     if is_strict && !replica.has_holders(keys.key_hash, copies) {
         return Served::unchanged(encode(&Reply::TooFewCopies));
     }
+    let is_ringing = || replica.get(now, keys.key_hash, keys.of(Encoding::Named)).is_some_and(alarm::is_ringing);
     let reserve = match operation.action {
         Action::Effect(EffectStep::Deliver(_)) => Some(Reserve::Half),
         Action::Effect(_) | Action::RunTimer => Some(Reserve::Whole),
+        // An actor that cannot set its next alarm may never answer this one.
+        Action::Call(alarm::SET, ..) if is_ringing() => Some(Reserve::Whole),
         _ => None,
     };
     let basis = if new.is_attempt { Basis::Attempt } else { operation.action.basis() };

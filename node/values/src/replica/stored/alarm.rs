@@ -4,6 +4,8 @@ use super::agenda::outbox_of;
 use super::entity::Entity;
 use super::entries::Entry;
 
+/// The method that sets or cancels an alarm.
+pub const SET: &str = "swimring.alarm.set";
 /// The method of the timer.
 pub const TIMER: &str = "swimring.alarm.ring";
 /// The effect that delivers the command.
@@ -24,5 +26,10 @@ pub fn kind_of(map: &str) -> Option<&str> {
 pub fn is_pending(entry: &Entry) -> bool {
     let entity = Entity::of(entry.content().value());
     let is_set = entity.notes().timers.iter().any(|timer| timer.method == TIMER);
-    entity.value.is_some() && (is_set || outbox_of(entry).effects.iter().any(|effect| effect.name == EFFECT))
+    entity.value.is_some() && (is_set || is_ringing(entry))
+}
+
+/// Whether an entity is an alarm whose command has yet to be answered.
+pub fn is_ringing(entry: &Entry) -> bool {
+    outbox_of(entry).effects.iter().any(|effect| effect.name == EFFECT)
 }
