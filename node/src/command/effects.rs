@@ -9,7 +9,7 @@ use swimring_values::map::LISTED_MAX;
 
 use super::cluster::plain;
 use super::consent::Consent;
-use super::maps::{encoded, request};
+use super::maps::{NO_ANSWER, encoded, request};
 use super::{AdminArgs, Failure, PROBLEM_FOUND};
 
 #[derive(Args)]
@@ -49,6 +49,12 @@ struct Effect {
     reason: String,
 }
 
+/// The node continues with a request although the command has stopped waiting.
+fn unfinished(Failure(code, why): Failure) -> Failure {
+    let advice = if why.starts_with(NO_ANSWER) { "; some effects may have changed, so list them again" } else { "" };
+    Failure(code, format!("{why}{advice}"))
+}
+
 pub(super) fn run(args: &EffectsArgs) -> Result<ExitCode, Failure> {
     let token = args.options.token()?;
     let address = args.options.address()?;
@@ -71,7 +77,9 @@ pub(super) fn run(args: &EffectsArgs) -> Result<ExitCode, Failure> {
     let runtime = super::client_runtime()?;
     let mut listing = Listing { effects: Vec::new() };
     let may_have_more = loop {
-        let page: Listing = runtime.block_on(request(&address, token.as_deref(), method.clone(), &path))?;
+        let page = runtime.block_on(request(&address, token.as_deref(), method.clone(), &path));
+        let page: Listing =
+            page.map_err(|failure| if method == Method::GET { failure } else { unfinished(failure) })?;
         // A node of an earlier release lists retired alarms, but cannot discard them.
         if page.effects.last().zip(listing.effects.last()).is_some_and(|(new, old)| new.id == old.id) {
             return Err(Failure(

@@ -12,6 +12,9 @@ use swimring::server::admin::AdminAddress;
 
 use super::{AdminArgs, Failure, INTERNAL_ERROR, PROBLEM_FOUND, REFUSED, WRONG_USAGE, client};
 
+/// How the failure of a request begins if the node has not responded.
+pub(super) const NO_ANSWER: &str = "no answer";
+
 /// Prints a value with its version, expiry, timers and effects.
 pub(super) fn get(options: &AdminArgs, map: &str, key: &str, is_encoded: bool) -> Result<ExitCode, Failure> {
     let token = options.token()?;
@@ -121,7 +124,7 @@ pub(super) async fn request<T: DeserializeOwned>(
     path: &str,
 ) -> Result<T, Failure> {
     let response = client::ask(address, token, method, path, Bytes::new(), client::TIMEOUT).await;
-    let response = response.map_err(|problem| Failure(REFUSED, format!("no answer from {address}: {problem:#}")))?;
+    let response = response.map_err(|problem| Failure(REFUSED, format!("{NO_ANSWER} from {address}: {problem:#}")))?;
     let text = || String::from_utf8_lossy(&response.body).trim_end().to_owned();
     match response.status {
         StatusCode::OK => serde_json::from_slice(&response.body)
