@@ -58,7 +58,9 @@ impl Routes {
             if tried.contains(id) { None } else { self.members.get(id).map(|status| status.health) }
         };
         let keeps_keys = |id: &NodeId| health(id).is_some_and(Health::keeps_keys);
-        let may_serve_keys = |id: &NodeId| keeps_keys(id) || self.leaseholders.contains(id);
+        // A leaseholder counts as tried only once a later view has ended its lease.
+        let has_lease = |id: &NodeId| self.leaseholders.contains(id) && !tried.contains(id);
+        let may_serve_keys = |id: &NodeId| keeps_keys(id) || has_lease(id);
         let takes_any = |id: &NodeId| health(id) == Some(Health::Healthy) || keeps_keys(id) && !self.has_healthy();
         let bound = |to| Route { to, is_bound: true };
         match affinity {
@@ -172,6 +174,8 @@ mod tests {
         let hash = (0..256).map(|arc| KeyHash(arc << 56)).find(|hash| ring.owner(*hash) == Ok(id(2))).unwrap();
         let to = |affinity| routes.choose(&ring, affinity, &[], |_| 0).map(|route| route.to);
         assert_eq!([Affinity::Key(hash), pin(2), Affinity::None].map(to), [2, 1, 1].map(id).map(Some));
+        let after_its_lease = routes.choose(&ring, Affinity::Key(hash), &[id(2)], |_| 0);
+        assert_eq!(after_its_lease.map(|route| route.to), Some(id(1)));
     }
 
     #[test]
