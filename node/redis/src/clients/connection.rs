@@ -44,7 +44,7 @@ const BUFFER_BYTES: usize = 4 << 10;
 /// How much is read at once from a client that pipelines scripts.
 const SCRIPT_BUFFER_BYTES: usize = 64 << 10;
 /// A connection that has had a longer input gets a new buffer when it is idle.
-const KEPT_INPUT_BYTES_MAX: usize = 1 << 20;
+const KEPT_INPUT_BYTES_MAX: usize = 16 << 10;
 
 struct Connection<'a, S> {
     stream: S,
