@@ -109,6 +109,10 @@ impl System for SimulatedSystem {
         None
     }
 
+    fn resident_memory(&self) -> Option<u64> {
+        None
+    }
+
     fn cpu_time(&self) -> Option<Duration> {
         None
     }

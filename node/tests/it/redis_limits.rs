@@ -94,6 +94,16 @@ fn what_a_client_makes_a_node_build_has_a_limit() {
 }
 
 #[test]
+#[cfg(target_os = "linux")]
+fn info_shows_the_resident_memory_of_the_process() {
+    let testbed = Testbed::new();
+    let [a] = testbed.cluster(REDIS);
+    let info = talk(&a, "INFO memory");
+    let resident = info.split(' ').find_map(|field| field.strip_prefix("used_memory_rss:")?.parse::<u64>().ok());
+    assert!(resident.is_some_and(|bytes| (1 << 20..1 << 30).contains(&bytes)), "{info}");
+}
+
+#[test]
 fn info_counts_the_keys_of_the_cluster_and_the_reads_of_this_node() {
     let testbed = Testbed::new();
     let [a, _b] = testbed.cluster(REDIS);

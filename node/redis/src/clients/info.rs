@@ -27,6 +27,7 @@ pub(super) struct NodeInfo<'a> {
     pub(super) total_clients: u64,
     pub(super) uptime: Duration,
     pub(super) port: &'a str,
+    pub(super) resident_bytes: Option<u64>,
     pub(super) data: StoreInfo,
     /// How many scripts this node knows.
     pub(super) scripts: usize,
@@ -80,6 +81,7 @@ pub(super) fn info(sections: &[String], about: &NodeInfo<'_>) -> Reply {
     let days = seconds / 86_400;
     let used = human_bytes(bytes);
     let most = human_bytes(bytes_max);
+    let resident = about.resident_bytes.map(resident_lines).unwrap_or_default();
     let all: [(&str, String); 9] = [
         (
             "Server",
@@ -96,7 +98,8 @@ pub(super) fn info(sections: &[String], about: &NodeInfo<'_>) -> Reply {
         (
             "Memory",
             format!(
-                "used_memory:{bytes}\nused_memory_human:{used}\nused_memory_peak:{bytes}\nused_memory_peak_human:{used}\n\
+                "used_memory:{bytes}\nused_memory_human:{used}\n{resident}\
+                 used_memory_peak:{bytes}\nused_memory_peak_human:{used}\n\
                  maxmemory:{bytes_max}\nmaxmemory_human:{most}\nmaxmemory_policy:{policy}\nnumber_of_cached_scripts:{}\n",
                 about.scripts
             ),
@@ -123,6 +126,10 @@ pub(super) fn info(sections: &[String], about: &NodeInfo<'_>) -> Reply {
 pub(super) fn is_wanted(sections: &[String], name: &str) -> bool {
     let names_all = |section: &str| ["ALL", "DEFAULT", "EVERYTHING"].contains(&section);
     sections.is_empty() || sections.iter().any(|section| names_all(section) || section.eq_ignore_ascii_case(name))
+}
+
+fn resident_lines(bytes: u64) -> String {
+    format!("used_memory_rss:{bytes}\nused_memory_rss_human:{}\n", human_bytes(bytes as usize))
 }
 
 fn keyspace_lines(keyspace: &Keyspace) -> String {

@@ -486,6 +486,7 @@ impl Session {
             total_clients: self.shared.clients.so_far(),
             uptime: redis.host().uptime(),
             port: self.client.port(),
+            resident_bytes: redis.calls().clock.system().resident_memory(),
             data: self.data(),
             scripts: redis.common.scripts.count(),
             statistics: &redis.common.statistics,

@@ -167,6 +167,14 @@ pub trait System: Send + Sync + 'static {
         cgroup::memory_limit()
     }
 
+    /// The bytes of memory that the process has in RAM. `None`: the system does not tell.
+    fn resident_memory(&self) -> Option<u64> {
+        let status = std::fs::read_to_string("/proc/self/status").ok()?;
+        let size = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
+        let kibibytes: u64 = size.strip_suffix("kB")?.trim().parse().ok()?;
+        Some(kibibytes << 10)
+    }
+
     /// The CPU time that the process has used, in all its threads. `None`: the system does not tell.
     fn cpu_time(&self) -> Option<Duration> {
         #[cfg(any(target_os = "linux", target_os = "macos", target_os = "freebsd"))]
