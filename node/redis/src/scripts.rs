@@ -235,7 +235,7 @@ fn store(replica: &mut Replica, now: Instant, program: &Program, done: &RunResul
         return refuse(full());
     }
     if let (Some(ticket), Ending::Answer(answer, messages)) = (program.ticket, ending)
-        && ticket.needs_receipt(replica.writes_so_far() != writes_before || !messages.is_empty())
+        && ticket.needs_receipt(replica, key_hash, replica.writes_so_far() != writes_before || !messages.is_empty())
     {
         replica.remember(now, key_hash, ticket.id, answer, copies);
     }

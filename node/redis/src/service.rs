@@ -284,7 +284,8 @@ struct TicketedRun {
 impl TicketedRun {
     /// Stores their receipt. `replies` end with theirs.
     fn end(self, database: &mut Database<'_, Caller>, replies: &[Option<Reply>]) {
-        if self.ticket.needs_receipt(database.store.writes_so_far() != self.writes_before) {
+        let has_written = database.store.writes_so_far() != self.writes_before;
+        if self.ticket.needs_receipt(database.store, database.place, has_written) {
             let answer = encode(&Some(&replies[self.first..]));
             database.store.remember(database.now, database.place, self.ticket.id, &answer, database.copies);
         }

@@ -30,6 +30,7 @@ mod pair;
 mod panics;
 mod random_faults;
 mod reasons;
+mod receipts;
 mod repetition;
 mod roles;
 mod rollouts;

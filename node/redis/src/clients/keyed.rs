@@ -8,10 +8,11 @@ use smallvec::SmallVec;
 use swimring_forwarder::{Outcome, Unknown};
 use swimring_membership::{Backoff, Instant};
 use swimring_runtime::host::CALL_TIMEOUT;
-use swimring_values::replica::stored::receipts::REPEATED_FOR;
+use swimring_values::replica::stored::receipts::{KEPT_ANSWER_BYTES_MAX, REPEATED_FOR};
 use swimring_values::store::{Copied, Store};
 
 use self::batches::{OwnerBatch, Part, group_by_owner};
+use self::releasing::Answered;
 use super::calling::{Failure, FailureKind, is_lost, may_have_run, result};
 use super::list::Client;
 use super::pacing::{self, SHORT_WEIGHT_MAX};
@@ -19,14 +20,15 @@ use super::repeating::{self, Repetition, TakenId};
 use super::sharing::{self, Route};
 use crate::commands::blocking::streams_as_map;
 use crate::commands::reply::Reply;
-use crate::commands::run::is_internal;
+use crate::commands::run::{VERSION, is_internal};
 use crate::commands::split::{self, Command, Join, split};
-use crate::commands::table::{self, Definition, count_keys};
+use crate::commands::table::{self, Definition, READ_VERSION, count_keys};
 use crate::commands::tag;
 use crate::node::Redis;
 use crate::service::{Ticket, run_now};
 
 mod batches;
+mod releasing;
 
 /// Most batches in flight for one client.
 const BATCHES_AT_ONCE: usize = 32;
@@ -84,6 +86,11 @@ impl Keyed {
         Self::new(table::definition(&command[0]).expect("the command exists"), command)
     }
 
+    /// The command for the version of a key.
+    pub(super) fn version_of(key: &Bytes) -> Self {
+        Self::new(&READ_VERSION, vec![Bytes::from_static(VERSION.as_bytes()), key.clone()])
+    }
+
     pub(super) fn in_program(definition: &'static Definition, command: Command, step: Step) -> Self {
         Self { definition, join: Join::Only, parts: SmallVec::from_buf([command]), step: Some(Box::new(step)) }
     }
@@ -127,6 +134,7 @@ struct Progress<'a> {
     repeated_until: Instant,
     /// The changes at this node that still lack copies.
     copied: Vec<Copied>,
+    long_replies: Vec<Answered>,
 }
 
 /// Runs commands. Those on the same keys run in order, and all others at the same time.
@@ -157,18 +165,9 @@ async fn run_once(origin: Origin<'_>, watched: &[(Bytes, u64)], commands: &[Keye
     // The sort is stable, so the commands at one key hash keep their order.
     left.sort_by_key(|part| part.key_hash);
     let _ids = plan_repetitions(redis, &mut left);
-    let mut progress = Progress {
-        origin,
-        watched,
-        answers: vec![Reply::Null; left.len()],
-        answer_bytes: 0,
-        left,
-        is_retry: !watched.is_empty(),
-        has_failed: false,
-        repeated_until: redis.calls().clock.now() + (REPEATED_FOR - CALL_TIMEOUT),
-        copied: Vec::new(),
-    };
+    let mut progress = Progress::new(origin, watched, left);
     progress.run().await?;
+    releasing::release(origin, progress.long_replies);
     let mut answers = progress.answers.into_iter();
     Ok(commands.iter().map(|command| command.answer(&mut answers)).collect())
 }
@@ -237,6 +236,22 @@ pub(super) async fn run_single(
 }
 
 impl<'a> Progress<'a> {
+    /// The parts at one key hash have to be adjacent.
+    fn new(origin: Origin<'a>, watched: &'a [(Bytes, u64)], parts: Vec<Part<'a>>) -> Self {
+        Self {
+            origin,
+            watched,
+            answers: vec![Reply::Null; parts.len()],
+            answer_bytes: 0,
+            left: parts,
+            is_retry: !watched.is_empty(),
+            has_failed: false,
+            repeated_until: origin.redis.calls().clock.now() + (REPEATED_FOR - CALL_TIMEOUT),
+            copied: Vec::new(),
+            long_replies: Vec::new(),
+        }
+    }
+
     async fn run(&mut self) -> Result<(), Reply> {
         let redis = self.origin.redis;
         let is_long = pacing::weight(self.left.iter().map(|part| part.command)) + self.watched.len() > SHORT_WEIGHT_MAX;
@@ -318,10 +333,18 @@ impl<'a> Progress<'a> {
     /// Takes the answers to commands, and keeps the commands without one.
     fn take_answers(&mut self, parts: Vec<Part<'a>>, replies: impl IntoIterator<Item = Option<Reply>>) {
         let mut replies = replies.into_iter();
-        for part in parts {
-            match replies.next().flatten() {
-                Some(reply) => self.answer(&part, reply),
-                None => self.left.push(part),
+        for together in parts.chunk_by(Part::is_beside) {
+            for part in together {
+                match replies.next().flatten() {
+                    Some(reply) => self.answer(part, reply),
+                    None => self.left.push(*part),
+                }
+            }
+            let Part { of, command, repetition, .. } = together[0];
+            if let Some(Ticket { id, .. }) = repetition.ticket()
+                && together.iter().map(|part| self.answers[part.answer].bytes()).sum::<usize>() > KEPT_ANSWER_BYTES_MAX
+            {
+                self.long_replies.push(Answered { tag: Bytes::copy_from_slice(of.tag_of(command)), id });
             }
         }
     }

@@ -70,7 +70,7 @@ pub(super) struct TakenId<'a> {
 impl WriteIds {
     pub(super) fn take(&self, process: u64, key_hash: KeyHash) -> TakenId<'_> {
         let mut in_use = self.0.lock();
-        in_use.last_number += 1;
+        in_use.last_number += WriteId::NUMBER_STEP;
         let number = in_use.last_number;
         let slots = in_use.slots.entry(key_hash).or_default();
         let slot = slots.free.pop().unwrap_or(slots.count);
@@ -102,7 +102,7 @@ mod tests {
         let [first, second, elsewhere] = [1, 1, 2].map(take);
         assert_eq!([&first, &second, &elsewhere].map(|taken| taken.id.slot), [0, 1, 0]);
         drop(first);
-        assert_eq!(take(1).id, WriteId { process: 9, slot: 0, number: 4 });
+        assert_eq!(take(1).id, WriteId { process: 9, slot: 0, number: 8 });
         drop((second, elsewhere));
         assert!(ids.0.lock().slots.is_empty());
     }

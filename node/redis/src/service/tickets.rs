@@ -31,9 +31,10 @@ impl Ticket {
         Some(RecalledReplies(replies.unwrap_or_default().into_iter()))
     }
 
-    /// A pop of an empty list needs no write, unless an earlier attempt could still take an element.
-    pub(crate) fn needs_receipt(self, has_had_effects: bool) -> bool {
-        has_had_effects || self.is_repeated
+    /// A pop of an empty list needs no write, unless an earlier attempt could still take an element, or the new receipt
+    /// frees the long reply of an earlier write.
+    pub(crate) fn needs_receipt(self, replica: &Replica, key_hash: KeyHash, has_had_effects: bool) -> bool {
+        has_had_effects || self.is_repeated || replica.entries().has_long_receipt(key_hash, self.id)
     }
 }
 

@@ -8,9 +8,9 @@ use super::super::quota::{LIMITS_IN_WORDS, Quota};
 use super::routing::{Routed, Sequence};
 use super::{Session, no_handler, pacing};
 use crate::commands::reply::Reply;
-use crate::commands::run::{CommandResult, VERSION};
+use crate::commands::run::CommandResult;
 use crate::commands::split::Command;
-use crate::commands::table::{Definition, Keys, READ_VERSION, Spec};
+use crate::commands::table::{Definition, Keys, Spec};
 use crate::commands::{cross_slot, database_of, tag};
 
 /// The commands since `MULTI`.
@@ -80,7 +80,7 @@ impl Session {
     }
 
     async fn watch(&mut self, keys: &[Bytes]) -> Result<Reply, Reply> {
-        let ask: Vec<Keyed> = keys.iter().map(version_of).collect();
+        let ask: Vec<Keyed> = keys.iter().map(Keyed::version_of).collect();
         let versions = keyed::run(self.origin(), &ask).await;
         for (key, version) in keys.iter().zip(versions) {
             let Reply::Integer(version) = version else { return Err(version) };
@@ -147,7 +147,7 @@ impl Session {
         if keyed.is_empty() {
             // The keys may live anywhere: nothing depends on them but whether the others run.
             for ((database, key), version) in watched {
-                let now = keyed::run(Origin { database: *database, ..self.origin() }, &[version_of(key)]).await;
+                let now = keyed::run(Origin { database: *database, ..self.origin() }, &[Keyed::version_of(key)]).await;
                 match now.first() {
                     Some(Reply::Integer(now)) if *now as u64 == *version => {}
                     Some(Reply::Error(_)) => return Err(now.into_iter().next().unwrap_or_default()),
@@ -185,9 +185,4 @@ impl Session {
         }
         all
     }
-}
-
-/// The command for the version of a key.
-fn version_of(key: &Bytes) -> Keyed {
-    Keyed::new(&READ_VERSION, vec![Bytes::from_static(VERSION.as_bytes()), key.clone()])
 }

@@ -19,6 +19,8 @@ pub const REPEATED_FOR: Duration = Duration::from_secs(30);
 pub(crate) const LIFETIME_MIN: Duration = Duration::from_secs(45);
 /// Of a longer answer, the receipt only says that there was one.
 const ANSWER_BYTES_MAX: usize = 512 << 10;
+/// The caller of a write releases a longer answer once it has it. A shorter one is not worth another write.
+pub const KEPT_ANSWER_BYTES_MAX: usize = 1 << 10;
 /// The key of a map with so long a name would be longer than that of a receipt.
 const KEY_PREFIX: u8 = 0x7f;
 
@@ -44,6 +46,14 @@ pub enum Recalled<'a> {
 }
 
 impl WriteId {
+    /// The numbers of a process's writes leave one free for each release.
+    pub const NUMBER_STEP: u64 = 2;
+
+    /// The id that releases the answer of this write. It closes this write, and no later one in its slot.
+    pub fn of_release(self) -> Self {
+        Self { number: self.number + 1, ..self }
+    }
+
     /// The stored key of its receipt.
     pub fn key(self, key_hash: KeyHash) -> Vec<u8> {
         encode(&(KEY_PREFIX, key_hash.0, self.process, self.slot))
@@ -69,6 +79,12 @@ impl Entries {
             Some((number, _)) if number >= id.number => Recalled::Closed,
             _ => Recalled::Nothing,
         }
+    }
+
+    /// Whether the receipt in the slot of a write has a long answer.
+    #[doc(hidden)]
+    pub fn has_long_receipt(&self, key_hash: KeyHash, id: WriteId) -> bool {
+        self.find(key_hash, &id.key(key_hash)).is_some_and(|receipt| receipt.whole_bytes() > KEPT_ANSWER_BYTES_MAX)
     }
 }
 

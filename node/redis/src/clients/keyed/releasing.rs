@@ -1,0 +1,38 @@
+//! Tells owners which long replies have arrived, so that the receipts of their writes no longer keep them.
+
+use bytes::Bytes;
+use swimring_values::replica::stored::receipts::WriteId;
+
+use super::batches::Part;
+use super::{Keyed, Origin, Progress};
+use crate::clients::repeating::Repetition;
+use crate::service::Ticket;
+
+/// A write whose receipt may have a long reply.
+pub(super) struct Answered {
+    pub(super) tag: Bytes,
+    pub(super) id: WriteId,
+}
+
+/// Sends each slot a command that changes nothing. The owner replaces the receipt with that of this command. No client waits for it.
+pub(super) fn release(origin: Origin<'_>, writes: Vec<Answered>) {
+    if writes.is_empty() {
+        return;
+    }
+    let redis = origin.redis.clone();
+    let database = origin.database;
+    origin.redis.calls().spawn(async move {
+        let commands = Vec::from_iter(writes.iter().map(|write| Keyed::version_of(&write.tag)));
+        let mut parts = Vec::new();
+        for (write, of) in writes.iter().zip(&commands) {
+            let ticket = Ticket { id: write.id.of_release(), is_repeated: false };
+            let key_hash = redis.host().hash(&write.tag);
+            let repetition = Repetition::With(ticket);
+            parts.push(Part { key_hash, command: &of.parts[0], of, repetition, answer: parts.len() });
+        }
+        let origin = Origin { redis: &redis, database, client: None };
+        if let Err(error) = Progress::new(origin, &[], parts).run().await {
+            tracing::debug!(?error, "receipts keep their replies until they expire");
+        }
+    });
+}
