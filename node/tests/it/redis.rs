@@ -265,8 +265,12 @@ fn messages_reach_the_subscribers_of_all_nodes() {
     let mut subscriber = RedisClient::of(&b);
     subscriber.send("SUBSCRIBE news\r\nPSUBSCRIBE n*\r\n");
     assert_eq!(subscriber.lines(12), "*3 $9 subscribe $4 news :1 *3 $10 psubscribe $2 n* :2");
-    assert_eq!(talk(&a, "PUBLISH news hi\nPUBSUB NUMSUB news x\nPUBLISH other x"), ":2 *4 $4 news :1 $1 x :0 :0");
-    assert_eq!(subscriber.lines(16), "*3 $7 message $4 news $2 hi *4 $8 pmessage $2 n* $4 news $2 hi");
+    // Each message has to arrive. The counts leave out a member that takes more than 250 ms, as on a busy machine.
+    wait_until("the counts include b", || {
+        let counts = talk(&a, "PUBLISH news hi\nPUBSUB NUMSUB news x\nPUBLISH other x");
+        assert_eq!(subscriber.lines(16), "*3 $7 message $4 news $2 hi *4 $8 pmessage $2 n* $4 news $2 hi");
+        counts == ":2 *4 $4 news :1 $1 x :0 :0"
+    });
     subscriber.send("GET k\r\nUNSUBSCRIBE\r\n");
     assert!(subscriber.lines(1).starts_with("-ERR "));
     drop(subscriber);
