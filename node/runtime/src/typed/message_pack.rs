@@ -14,7 +14,7 @@ use super::nested_options::Nils;
 use super::reading::{Matching, Reading};
 use super::{Cause, Unencodable};
 
-/// MessagePack's `nil`. If it is the whole value, bincode follows in place of [a trailer](super::nested_options).
+/// MessagePack's `nil`. If it is the whole value, bincode follows in place of the trailer of `nested_options`.
 pub const NIL: u8 = 0xc0;
 
 pub(super) struct Encoded {
