@@ -46,6 +46,12 @@ impl Membership {
         self.leases.are_holders_respected = is_allowed;
     }
 
+    /// The driver has found out more about who may have a lease. That is a new version of what this node knows.
+    #[doc(hidden)]
+    pub fn note_other_leases(&mut self) {
+        self.roster.raise_version();
+    }
+
     /// The members that are down, and may still serve. Sorted.
     #[doc(hidden)]
     pub fn leaseholders(&self) -> impl Iterator<Item = NodeId> {

@@ -28,7 +28,6 @@ struct Published {
     roster_version: u64,
     is_confirmed: bool,
     is_ejected: bool,
-    rivals_until: Option<Instant>,
     fence: u64,
 }
 
@@ -43,6 +42,8 @@ pub struct Publishing {
     owners: Option<Arc<Owners>>,
     /// A digest of the members that ran services and work in the last edition.
     servers: u128,
+    /// Whether the last edition did.
+    awaits_rivals: bool,
     transient_owners: TransientOwners,
     retaken: bool,
 }
@@ -57,6 +58,7 @@ impl Publishing {
             agreement: None,
             owners: None,
             servers: 0,
+            awaits_rivals: false,
             transient_owners: TransientOwners::new(me),
             retaken: false,
         }
@@ -86,7 +88,6 @@ impl Publishing {
             roster_version: membership.roster().version(),
             is_confirmed: membership.is_confirmed(),
             is_ejected: membership.record().is_ejected(),
-            rivals_until: control.rivals_until(),
             fence: membership.fence(),
         };
         let mut retaken = std::mem::take(&mut self.retaken);
@@ -98,18 +99,20 @@ impl Publishing {
         }
         self.agreement = agreement.cloned();
         let view = View::after(self.owners.as_ref(), membership, self.placement, &self.rings);
+        let view = view.with_rivalry(control.rivalry());
+        let has_same_rivals = std::mem::replace(&mut self.awaits_rivals, view.awaits_rivals()) == view.awaits_rivals();
         let transient = self.transient_owners.next(Arc::clone(view.owners()));
         retaken |= transient.retaken;
         let same = self.owners.as_ref().is_some_and(|held| held.is_same(view.owners()));
         let leaseholders = membership.leaseholders().map(NodeId::to_u128);
         let servers = leaseholders.fold(membership.roster().servers_digest(), u128::wrapping_add);
         let has_same_servers = std::mem::replace(&mut self.servers, servers) == servers;
-        let takes_new_fence = !same || !has_same_servers || retaken || !transient.owners.is_empty();
+        let takes_new_fence = !same || !has_same_servers || !has_same_rivals || retaken || !transient.owners.is_empty();
         self.owners = Some(Arc::clone(view.owners()));
         let fence = control.command(now, |membership| membership.hold(takes_new_fence));
         self.published = Some(Published { fence, ..state });
         Some(Edition {
-            view: view.with_fence(fence).with_agreement(self.agreement.clone()).with_rivals_until(state.rivals_until),
+            view: view.with_fence(fence).with_agreement(self.agreement.clone()),
             retaken,
             passing: transient.owners,
         })

@@ -18,6 +18,7 @@ pub use self::roles::{RESERVED_PREFIX, listed_id};
 #[doc(hidden)]
 pub use self::routes::Routes;
 use crate::epochs::Agreement;
+use crate::work::Rivalry;
 
 mod rings;
 mod roles;
@@ -32,7 +33,7 @@ pub struct View {
     confirmed: bool,
     stall_limit: Duration,
     base_lease: BaseLease,
-    rivals_until: Option<Instant>,
+    rivalry: Rivalry,
     /// Such a process knows only the members that it happened to meet, and sends them no calls.
     has_given_up_joining: bool,
     founding: Founding,
@@ -43,6 +44,8 @@ pub struct View {
     members_by_lease: Option<Members>,
     /// Those among `members_by_lease`.
     owners: Arc<Owners>,
+    /// The same, or none while the node awaits rivals.
+    public_owners: Arc<Owners>,
     /// Those among `members`.
     value_owners: Arc<Owners>,
     /// Computed for the first call.
@@ -76,13 +79,14 @@ impl View {
             confirmed: membership.is_confirmed(),
             stall_limit: membership.stall_limit(),
             base_lease: membership.base_lease(),
-            rivals_until: None,
+            rivalry: Rivalry::None,
             has_given_up_joining: membership.has_given_up_joining(),
             founding: membership.founding(),
             fence: membership.fence(),
             agreement: None,
             members: members.clone(),
             members_by_lease,
+            public_owners: Arc::clone(&owners),
             owners,
             value_owners,
             roles: Arc::default(),
@@ -129,10 +133,10 @@ impl View {
 
     /// The members of the [ring](Self::ring), sorted by id.
     pub fn ring_members(&self) -> &Arc<[RingMember]> {
-        self.owners.all()
+        self.public_owners.all()
     }
 
-    /// The owners behind [`ring_members`](Self::ring_members), without listing them.
+    /// The [`ring_members`](Self::ring_members) of a node that awaits no rivals, without listing them.
     #[doc(hidden)]
     pub fn owners(&self) -> &Arc<Owners> {
         &self.owners
@@ -170,13 +174,32 @@ impl View {
         Self { agreement, ..self }
     }
 
-    pub(crate) fn with_rivals_until(self, rivals_until: Option<Instant>) -> Self {
-        Self { rivals_until, ..self }
+    pub(crate) fn with_rivalry(mut self, rivalry: Rivalry) -> Self {
+        self.rivalry = rivalry;
+        if self.awaits_rivals() {
+            self.public_owners = Arc::default();
+        }
+        self
     }
 
     /// Until when an absent voter may have a lease from an earlier majority.
     pub(crate) fn rivals_until(&self) -> Option<Instant> {
-        self.rivals_until
+        match self.rivalry {
+            Rivalry::Until(lease_ends) => Some(lease_ends),
+            Rivalry::None | Rivalry::Unknown => None,
+        }
+    }
+
+    /// Whether the node names no owners, because it cannot tell which keys an absent voter still serves.
+    #[doc(hidden)]
+    pub fn awaits_rivals(&self) -> bool {
+        self.rivals_until().is_some()
+    }
+
+    /// Whether the node had no majority when it took this snapshot. If it has one now, the next view may await rivals.
+    #[doc(hidden)]
+    pub fn lacks_majority(&self) -> bool {
+        self.rivalry == Rivalry::Unknown
     }
 
     /// `None` without the majority rule.
@@ -188,7 +211,8 @@ impl View {
     /// The ring of other members, which are sorted by id.
     #[doc(hidden)]
     pub fn ring_of(&self, members: &[RingMember]) -> Arc<Ring> {
-        self.rings.ring(self.placement, members, &Arc::downgrade(self.ring()))
+        let similar = self.owners.ring(&self.rings, self.placement);
+        self.rings.ring(self.placement, members, &Arc::downgrade(similar))
     }
 
     /// All members, sorted by id, including this node.
@@ -262,7 +286,7 @@ impl View {
             return false;
         }
         let is_joining = self.member(self.me.node).is_none_or(|own| own.record.phase() == Phase::Joining);
-        !is_joining || !self.ring_members().is_empty()
+        !is_joining || !self.owners.all().is_empty()
     }
 
     /// What silent seeds mean for this node.
@@ -277,8 +301,9 @@ impl View {
     }
 
     /// The ring of the members that own keys. In majority mode, a member that is down stays on it until its lease has ended.
+    /// A node that has just gained a majority without some voter has an empty ring for up to 4 s, for the same reason.
     pub fn ring(&self) -> &Arc<Ring> {
-        self.owners.ring(&self.rings, self.placement)
+        self.public_owners.ring(&self.rings, self.placement)
     }
 
     /// The ring that stores follow. It lacks the leaseholders, so only what epochs protect may use it.
@@ -347,6 +372,19 @@ mod tests {
         let config = Config::new(Settings::preset(Preset::Local)).unwrap();
         let start = Start { cluster: name("test"), profile, boot: 1, process_id: u64::from(port), seed: 1 };
         Membership::new(NOW, config, start).unwrap()
+    }
+
+    #[test]
+    fn a_node_that_awaits_rivals_names_no_owner_except_for_values() {
+        let mut me = node("a", 10);
+        me.set_phase(NOW, Phase::Ready);
+        let key = KeyHash(1);
+        let owners = |rivalry| {
+            let view = View::of(&me, Placement { arcs_log2: 8 }, &Arc::default()).with_rivalry(rivalry);
+            [view.ring().owner(key).ok(), view.owner_of("rooms", key), view.routes("kv").owner(key)]
+        };
+        assert_eq!(owners(Rivalry::None), [Some(me.id()); 3]);
+        assert_eq!(owners(Rivalry::Until(NOW)), [None, None, Some(me.id())]);
     }
 
     #[test]

@@ -9,7 +9,7 @@ pub use self::fences::fence_at;
 pub use self::message::{Answer, Question, SERVICE};
 pub use self::plan::{owners_of_shards, shard_of};
 pub use self::takeover::Liveness;
-pub(crate) use self::takeover::Rivals;
+pub(crate) use self::takeover::{Rivalry, Rivals};
 pub use self::task::Progress;
 pub use self::worker::{Command, Worker};
 

@@ -572,7 +572,7 @@ pub(super) fn unsettled(node: &Swimring, part: &[Swimring]) -> Option<String> {
     if alive != part.iter().map(Swimring::id).collect() || view.members().any(|member| member.state == State::Suspect) {
         return Some(format!("sees {} members alive, and {} can reach each other", alive.len(), part.len()));
     }
-    if view.has_leaseholders() {
+    if view.has_leaseholders() || view.awaits_rivals() {
         return Some("waits for the lease of a member that is down".into());
     }
     let is_joining = |other: &Swimring| {

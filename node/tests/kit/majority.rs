@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use swimring::proto::redis::reply::Reply;
 use swimring::test_kit::Sim;
-use swimring::{Builder, Map, MapError, Store, Swimring};
+use swimring::{Builder, CallRequest, Map, MapError, Outcome, Store, Swimring};
 use tokio::time::sleep;
 
 use super::sharing::{ask, ask_together};
@@ -16,6 +16,10 @@ pub(super) const SECOND: Duration = Duration::from_secs(1);
 
 fn app(builder: Builder) -> Builder {
     builder.store(Store::default()).majority(3)
+}
+
+fn app_with_echo(builder: Builder) -> Builder {
+    app(builder).service("echo", tower::service_fn(|request: swimring::Request| async { Ok(request.body) }))
 }
 
 pub(super) fn numbers(node: &Swimring) -> Map<str, u64> {
@@ -81,11 +85,43 @@ fn the_small_side_stops_before_the_large_one_takes_over_and_that_calls_no_value_
 }
 
 #[test]
+fn a_majority_that_restarts_in_a_partition_names_no_owner_before_the_small_side_has_stopped() {
+    crate::seeds([0, 1, 2]).run(async |sim| {
+        let nodes = sim.start(3, app_with_echo).await;
+        sleep(2 * SECOND).await;
+        let cut_off = &nodes[2];
+        let is_its_key = |key: &String| cut_off.owner(key.as_bytes()) == Ok(cut_off.id());
+        let key = (0..).map(|number| format!("k{number}")).find(is_its_key).unwrap();
+        sim.partition(&[0, 1], &[2]);
+        join_all([0, 1].map(|number| sim.kill(number))).await;
+        let restarted = join_all([0, 1].map(|number| sim.restart(number))).await;
+        sim.eventually("the majority is ready", async || restarted.iter().all(Swimring::is_ready)).await;
+        assert!(cut_off.is_ready(), "its lease lasts");
+
+        let call = async {
+            let request = CallRequest::new("echo", key.clone(), "hello").timeout(10 * SECOND);
+            let outcome = restarted[0].call(request).await.outcome;
+            assert!(matches!(outcome, Outcome::Ok(_)), "{outcome:?}");
+            assert!(!cut_off.is_ready(), "both sides serve the key");
+        };
+        let look_up = async {
+            while cut_off.is_ready() {
+                for node in &restarted {
+                    assert_eq!(node.owner(key.as_bytes()).ok(), None);
+                    assert_eq!(node.owner_of("echo", key.as_bytes()), None);
+                }
+                sleep(SECOND / 50).await;
+            }
+        };
+        tokio::join!(call, look_up);
+    });
+}
+
+#[test]
 fn calls_and_arcs_of_a_crashed_member_wait_for_its_lease_but_its_values_do_not() {
     for follows_arcs in [false, true] {
         crate::seeds([0]).run(async |sim| {
-            let echo = tower::service_fn(|request: swimring::Request| async { Ok(request.body) });
-            let nodes = sim.start(3, move |builder| app(builder).service("echo", echo)).await;
+            let nodes = sim.start(3, app_with_echo).await;
             assert!(write_all(&nodes[0], 1).await.iter().all(Result::is_ok));
             let _events = follows_arcs.then(|| nodes[0].arc_events());
             sleep(2 * SECOND).await;

@@ -10,6 +10,7 @@ use super::Control;
 use crate::eligibility::crash_loop::{CrashLoop, Situation};
 use crate::eligibility::{Eligibility, Reason};
 use crate::leases::InheritedLease;
+use crate::work::Rivalry;
 
 /// The part of this node's record that follows from its eligibility.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
@@ -71,7 +72,7 @@ impl Control {
 
     /// Returns whether that has changed the node's record.
     pub(super) fn update_eligibility(&mut self, now: Instant) -> bool {
-        self.rivals.follow(now, &self.majority, &self.membership);
+        self.follow_rivals(now);
         self.gate.follow(&self.majority, &self.membership);
         self.follow_crash_loop(now);
         self.majority.set_abstains(self.gate.refusal().is_some());
@@ -93,6 +94,14 @@ impl Control {
             commitments.base_lease = self.membership.base_lease().max(inherited.at(now));
         }
         self.announce(now, Announcement { phase, impairment: self.ejection.impairment(), commitments })
+    }
+
+    fn follow_rivals(&mut self, now: Instant) {
+        let before = self.rivalry();
+        self.rivals.follow(now, &self.majority, &self.membership);
+        if self.rivalry() != before {
+            self.membership.note_other_leases();
+        }
     }
 
     fn follow_crash_loop(&mut self, now: Instant) {
@@ -121,8 +130,8 @@ impl Control {
         self.inherited_lease = Some(InheritedLease::new(now, base));
     }
 
-    pub(crate) fn rivals_until(&self) -> Option<Instant> {
-        self.rivals.until()
+    pub(crate) fn rivalry(&self) -> Rivalry {
+        self.rivals.rivalry()
     }
 
     /// How many processes of this node will have crashed in quick succession, if this one crashes now.

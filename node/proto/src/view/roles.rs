@@ -40,7 +40,8 @@ pub(super) struct Role {
 
 impl Roles {
     pub(super) fn of(view: &View) -> Self {
-        if runs_one_program(view) {
+        // The ring of a node that awaits rivals is empty, so no service has an owner.
+        if runs_one_program(view) || view.awaits_rivals() {
             return Self::default();
         }
         let services: OrderedSet<OfferId> =

@@ -25,7 +25,7 @@ impl View {
     #[doc(hidden)]
     #[inline]
     pub fn routes(&self, service: &str) -> Routes<'_> {
-        let is_same_for_all = self.roles().is_empty() && !self.has_leaseholders();
+        let is_same_for_all = self.roles().is_empty() && !self.has_leaseholders() && !self.awaits_rivals();
         if is_same_for_all { self.ring_routes() } else { self.routes_by_id(listed_id(service)) }
     }
 

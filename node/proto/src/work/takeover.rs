@@ -9,7 +9,7 @@ use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Instant, NodeId, Phase, State};
 
 use self::orphans::Orphans;
-pub(crate) use self::rivals::Rivals;
+pub(crate) use self::rivals::{Rivalry, Rivals};
 pub(super) use self::tenure::Interruption;
 pub use self::tenure::Liveness;
 use self::tenure::Tenure;

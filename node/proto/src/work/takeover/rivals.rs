@@ -1,14 +1,26 @@
-//! The voters that may still run their work when this node gains a majority. If a partition has just moved, they have a
-//! lease from the majority before.
+//! The voters that may still serve their keys and run their work when this node gains a majority. If a partition has
+//! just moved, or this node has restarted in one, they have a lease from the majority before.
 
 use swimring_membership::{Instant, Membership, NodeId, State};
 
 use crate::leases::RIVALS_END_WITHIN;
 use crate::majority::Majority;
 
+/// What a view says about rivals.
+#[derive(Copy, Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Rivalry {
+    None,
+    /// The node finds out when it gains a majority.
+    Unknown,
+    /// An absent voter may have a lease until then.
+    Until(Instant),
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Rivals {
     has_majority: bool,
+    /// Without the majority rule, a node neither has nor lacks one.
+    lacks_majority: bool,
     /// Whether this node has ever lost its majority. A voter that has left may have returned meanwhile.
     was_cut_off: bool,
     nodes: Vec<NodeId>,
@@ -19,6 +31,7 @@ impl Rivals {
     pub(crate) fn follow(&mut self, now: Instant, majority: &Majority, membership: &Membership) {
         let state_of = |node: &NodeId| membership.member(*node).map(|member| member.state);
         let has_majority = majority.lease_until().is_some_and(|until| now < until);
+        self.lacks_majority = !has_majority && majority.lease_until().is_some();
         let had_majority = std::mem::replace(&mut self.has_majority, has_majority);
         self.was_cut_off |= had_majority && !has_majority;
         if has_majority && !had_majority {
@@ -35,5 +48,13 @@ impl Rivals {
     /// When their leases have ended. `None` if there is no rival.
     pub(crate) fn until(&self) -> Option<Instant> {
         (!self.nodes.is_empty()).then_some(self.until)
+    }
+
+    pub(crate) fn rivalry(&self) -> Rivalry {
+        match self.until() {
+            Some(lease_ends) => Rivalry::Until(lease_ends),
+            None if self.lacks_majority => Rivalry::Unknown,
+            None => Rivalry::None,
+        }
     }
 }

@@ -46,7 +46,7 @@ fn only_a_majority_from_after_the_offer_has_spread_confirms_it() {
 fn no_task_runs_until_an_absent_voter_is_back_or_has_no_lease() {
     let view = in_majority_mode(&member(0, 1, Preset::Lan));
     let mut takeover = Takeover::default();
-    takeover.follow(at(0), &view.clone().with_rivals_until(Some(at(4_000))), &[], ALIVE);
+    takeover.follow(at(0), &view.clone().with_rivalry(Rivalry::Until(at(4_000))), &[], ALIVE);
     assert_eq!(takeover.start(), Start::NotBefore { at: at(4_000), reason: Wait::AbsentVoter });
     assert_eq!(takeover.term(), None);
     takeover.follow(at(1_000), &view, &[], ALIVE);
