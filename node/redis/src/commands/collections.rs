@@ -5,7 +5,7 @@ use std::ops::Range;
 use swimring_membership::codec::Slice;
 use swimring_values::replica::Basis;
 use swimring_values::replica::stored::collection::{
-    Collection, ELEMENT_BYTES, Edit, Element, Kind, count_elements, encode_edits, growth,
+    Collection, Edit, Element, Kind, count_elements, encode_edits, growth,
 };
 use swimring_values::replica::stored::entries::Entry;
 
@@ -14,8 +14,8 @@ use super::inline_key;
 use super::reply::Reply;
 use super::run::{CommandResult, Database, full, integer, syntax_error, wrong_kind};
 
-/// A collection with at most this many elements is scanned at once, as in Redis.
-const SCANNED_AT_ONCE: usize = 128;
+/// Looking at an element counts as much work as copying so many bytes.
+const ELEMENT_WORK: usize = 100;
 
 impl<W> Database<'_, W> {
     /// The collection under a key. It is empty if the key has no value.
@@ -34,7 +34,7 @@ impl<W> Database<'_, W> {
 
     /// Counts the work of looking at elements.
     pub(super) fn work_through(&self, elements: usize) {
-        self.work(elements * ELEMENT_BYTES);
+        self.work(elements * ELEMENT_WORK);
     }
 
     /// Changes `held`, the [`collection`](Self::collection) under a key, with encoded edits. Returns its new length.
@@ -93,7 +93,7 @@ impl<W> Database<'_, W> {
         key: &[u8],
         kind: Kind,
         arguments: &[&[u8]],
-        show: impl Fn(&Element) -> [Reply; N],
+        show: impl Fn(Element<'_>) -> [Reply; N],
     ) -> CommandResult {
         let (cursor, options) = arguments.split_first().ok_or_else(syntax_error)?;
         let cursor = std::str::from_utf8(cursor).ok().and_then(|cursor| cursor.parse::<u64>().ok());
@@ -113,8 +113,7 @@ impl<W> Database<'_, W> {
                 _ => return Err(syntax_error()),
             }
         }
-        let (found, next) =
-            if held.len() <= SCANNED_AT_ONCE { (held.all().collect(), 0) } else { held.scan(cursor, wanted) };
+        let (found, next) = held.scan(cursor, wanted);
         self.work_through(found.len());
         let found = found.into_iter().filter(|element| pattern.matches(element.name())).flat_map(show);
         Ok(Reply::Array(vec![Reply::text(next.to_string()), Reply::Array(found.collect())]))
@@ -125,11 +124,11 @@ pub(super) fn count(number: usize) -> Reply {
     Reply::Integer(number as i64)
 }
 
-pub(super) fn name_of(element: &Element) -> Reply {
+pub(super) fn name_of(element: Element<'_>) -> Reply {
     Reply::text(element.name())
 }
 
-pub(super) fn value_of(element: &Element) -> Reply {
+pub(super) fn value_of(element: Element<'_>) -> Reply {
     Reply::text(element.value())
 }
 

@@ -1,7 +1,7 @@
 //! Commands on lists.
 
 use swimring_membership::codec::Slice;
-use swimring_values::replica::stored::collection::{Collection, Edit, Kind, encode_edits};
+use swimring_values::replica::stored::collection::{Collection, Edit, Element, Kind, encode_edits};
 
 use super::collections::{count, how_many, positions, value_of};
 use super::reply::Reply;
@@ -108,15 +108,15 @@ fn move_element<W>(
 ) -> CommandResult {
     let last_on = |list: &Collection| if from == Side::Left { 0 } else { list.len().saturating_sub(1) };
     let list = database.collection(source, Kind::List)?;
-    let Some(element) = list.at(last_on(&list)).cloned() else { return Ok(Reply::Null) };
+    let Some(value) = list.at(last_on(&list)).map(|element| element.value().to_vec()) else { return Ok(Reply::Null) };
     drop(list);
     let target = database.collection(destination, Kind::List)?;
-    let push = Edit::Insert(if to == Side::Left { 0 } else { target.len() }, Slice(element.value()));
+    let push = Edit::Insert(if to == Side::Left { 0 } else { target.len() }, Slice(&value));
     database.edit(destination, target, &encode_edits([push]))?;
     let list = database.collection(source, Kind::List)?;
     let at = last_on(&list);
     database.cut(source, list, at..at + 1)?;
-    Ok(value_of(&element))
+    Ok(Reply::text(value))
 }
 
 fn is_after(side: &[u8]) -> Result<bool, Reply> {
@@ -143,17 +143,19 @@ fn pop<W>(
 /// The positions of a value, in order: the first `most`, the last ones if that is negative, or all if it is 0.
 fn find(list: &Collection, value: &[u8], most: i64) -> Vec<usize> {
     let wanted = if most == 0 { usize::MAX } else { most.unsigned_abs() as usize };
-    if most >= 0 {
-        return list
-            .all()
-            .enumerate()
-            .filter(|(_, held)| held.value() == value)
-            .map(|(at, _)| at)
-            .take(wanted)
-            .collect();
+    let from = if most < 0 { Side::Right } else { Side::Left };
+    let mut found: Vec<usize> = matches(list, value, from, list.len()).take(wanted).collect();
+    if from == Side::Right {
+        found.reverse();
     }
-    let has_value = |at: &usize| list.at(*at).is_some_and(|held| held.value() == value);
-    let mut found: Vec<usize> = (0..list.len()).rev().filter(has_value).take(wanted).collect();
-    found.reverse();
     found
+}
+
+/// The positions of a value among the `compared` elements that are nearest to one end, the nearest first.
+fn matches<'a>(list: &'a Collection, value: &'a [u8], from: Side, compared: usize) -> impl Iterator<Item = usize> {
+    let elements: Box<dyn Iterator<Item = (usize, Element<'a>)>> = match from {
+        Side::Left => Box::new(list.all().enumerate()),
+        Side::Right => Box::new((0..list.len()).rev().zip(list.backwards())),
+    };
+    elements.take(compared).filter(move |(_, held)| held.value() == value).map(|(position, _)| position)
 }

@@ -30,7 +30,7 @@ pub(super) fn dispatch<W>(database: &mut Database<'_, W>, command: KeyCommand<'_
         }
         ("ZRANK" | "ZREVRANK", [member, options @ ..]) => rank(database, name, key, member, options),
         ("ZSCAN", _) => {
-            let show = |member: &Element| [name_of(member), Reply::score_string(member.score())];
+            let show = |member: Element<'_>| [name_of(member), Reply::score_string(member.score())];
             database.scan(key, Kind::SortedSet, arguments, show)
         }
         ("ZPOPMIN" | "ZPOPMAX", _) => pop(database, key, arguments, name == "ZPOPMAX"),
@@ -137,8 +137,10 @@ fn rank<W>(database: &mut Database<'_, W>, name: &str, key: &[u8], member: &[u8]
         _ => return Err(wrong_number(name)),
     };
     let set = database.collection(key, Kind::SortedSet)?;
-    let Some(held) = set.get(member) else { return Ok(if with_score { Reply::NullArray } else { Reply::Null }) };
-    let rank = count(if name == "ZRANK" { set.position(held) } else { set.len() - 1 - set.position(held) });
+    let Some((position, held)) = set.find(member) else {
+        return Ok(if with_score { Reply::NullArray } else { Reply::Null });
+    };
+    let rank = count(if name == "ZRANK" { position } else { set.len() - 1 - position });
     Ok(if with_score { Reply::Array(vec![rank, Reply::Double(held.score())]) } else { rank })
 }
 

@@ -244,7 +244,7 @@ fn range<W>(
     Ok(Reply::Array(entries))
 }
 
-fn reply_of(element: &Element) -> Reply {
+fn reply_of(element: Element<'_>) -> Reply {
     let id = Reply::text(StreamId::of(element.value()).to_string());
     Reply::Array(vec![id, Reply::Array(entry::strings(element.value()).map(Reply::text).collect())])
 }

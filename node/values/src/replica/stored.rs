@@ -46,7 +46,6 @@ pub mod receipts;
 pub(crate) mod requests;
 pub(super) mod reservations;
 pub(super) mod tombstones;
-mod tree;
 pub(super) mod versions;
 pub(crate) mod view;
 pub(super) mod wakeups;

@@ -2,6 +2,7 @@
 
 use swimring_values::replica::stored::collection::Kind;
 
+use super::{Side, matches};
 use crate::commands::collections::count;
 use crate::commands::reply::Reply;
 use crate::commands::run::{CommandResult, Database, integer, syntax_error};
@@ -60,9 +61,8 @@ pub(super) fn positions_of<W>(
     let list = database.collection(key, Kind::List)?;
     let compared = list.len().min(compared_max);
     database.work_through(compared);
-    let positions = (0..compared).map(|step| if rank < 0 { list.len() - 1 - step } else { step });
-    let matches = positions.filter(|at| list.at(*at).is_some_and(|held| held.value() == value));
-    let mut matches = matches.skip(rank.unsigned_abs() as usize - 1).map(count);
+    let from = if rank < 0 { Side::Right } else { Side::Left };
+    let mut matches = matches(&list, value, from, compared).skip(rank.unsigned_abs() as usize - 1).map(count);
     Ok(match matches_max {
         Some(most) => Reply::Array(matches.take(most).collect()),
         None => matches.next().unwrap_or_default(),

@@ -207,7 +207,7 @@ fn a_large_collection_keeps_its_expiry_and_ends_with_its_last_element() {
         1 SREM t {all} => :40
         1 SREM t x => :1
         1 EXISTS t => :0",
-        "y".repeat(7_000)
+        "y".repeat(9_900)
     ));
 }
 
@@ -376,13 +376,13 @@ fn a_long_key_is_refused_unless_it_is_stored_already() {
 fn reading_and_shrinking_collections_takes_no_room_from_writes() {
     let now = Instant::ORIGIN;
     let mut store = store(now);
-    let members: Vec<String> = (0..101).map(|member| member.to_string()).collect();
+    let members: Vec<String> = (0..313).map(|member| member.to_string()).collect();
     let members: Vec<&str> = members.iter().map(String::as_str).collect();
     assert_eq!(run_at(&mut store, now, &[&["SADD", "too many"], &members[..]].concat()), full());
     // A new collection is one value, like an imported one. Open, each of these takes half of the store.
-    let keys: Vec<String> = (0..10).map(|key| format!("s{key}")).collect();
+    let keys: Vec<String> = (0..4).map(|key| format!("s{key}")).collect();
     for key in &keys {
-        run_at(&mut store, now, &[&["SADD", key], &members[..50]].concat());
+        run_at(&mut store, now, &[&["SADD", key], &members[..180]].concat());
     }
     let stored_bytes = store.entries().bytes();
     for key in &keys {
@@ -392,7 +392,7 @@ fn reading_and_shrinking_collections_takes_no_room_from_writes() {
     let entries = store.entries().group(store.entries().group_of(KeyHash(5)));
     assert_eq!(entries.iter().filter(|entry| entry.collection().is_some()).count(), 2);
     assert!(store.entries().bytes() < stored_bytes);
-    assert!(keys.iter().all(|key| run_at(&mut store, now, &["SCARD", key]) == Reply::Integer(49)));
+    assert!(keys.iter().all(|key| run_at(&mut store, now, &["SCARD", key]) == Reply::Integer(179)));
     assert_eq!(run_at(&mut store, now, &["SADD", "s0", "new"]), Reply::Integer(1));
     assert_eq!(run_at(&mut store, now, &["SADD", "s1", "new"]), full());
 }

@@ -1,23 +1,35 @@
-//! Hashes, lists, sets, sorted sets and streams: their elements, the edits that change them, and their form as one value.
+//! Hashes, lists, sets, sorted sets and streams: their elements, how edits change them, and their form as one value.
 //!
 //! The same edits make the same collection at every node, so copies and files get edits instead of whole values.
 
-use std::hash::Hasher;
 use std::ops::Range;
-use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
-use siphasher::sip::SipHasher13;
 use swimring_membership::codec::{self, Slice};
 
-use super::tree::Tree;
+use self::edit::decode_edits;
+pub use self::edit::{Edit, encode_edits, growth};
+pub use self::element::Element;
+use self::element::{Form, NUMBER_BYTES, SortKey, order_of};
+use self::index::Index;
+use self::records::length_bytes;
+use self::tree::{Records, Tree};
 
-/// About how much memory an element takes besides its bytes.
-pub const ELEMENT_BYTES: usize = 100;
+mod edit;
+mod element;
+mod index;
+mod records;
+#[cfg(test)]
+mod tests;
+mod tree;
+
+/// At most about how much memory an element takes besides its bytes in the whole value.
+pub const ELEMENT_BYTES: usize = 32;
 
 /// The longest whole value. A block of the files has to hold it.
 pub const BYTES_MAX: usize = 2_000_000_000;
 
+/// Up to so many elements, a name is found by comparing all, and a scan returns all at once, as in Redis.
+const UNINDEXED_MAX: usize = 128;
 const PIECE_BYTES: usize = 32 << 10;
 
 /// What a collection is. Its value begins with this number.
@@ -38,7 +50,16 @@ pub enum Kind {
 
 impl Kind {
     fn has_names(self) -> bool {
-        !matches!(self, Self::List | Self::Stream)
+        self.form() != Form::Plain
+    }
+
+    /// How its whole value has the elements.
+    fn form(self) -> Form {
+        match self {
+            Self::List | Self::Stream => Form::Plain,
+            Self::Hash | Self::Set => Form::Named,
+            Self::SortedSet => Form::Scored,
+        }
     }
 
     /// The kind of a value, if it is a collection.
@@ -49,158 +70,96 @@ impl Kind {
     }
 }
 
-/// One change of a collection. Nodes send these to each other, and save them, so new forms come at the end.
-#[derive(Copy, Clone, PartialEq, Debug, Serialize, Deserialize)]
-#[expect(clippy::exhaustive_enums, reason = "only the packages of Swimring use it")]
-pub enum Edit<'a> {
-    /// Gives a name a value.
-    Put(#[serde(borrow)] Slice<'a>, #[serde(borrow)] Slice<'a>),
-    /// Removes a name.
-    Remove(#[serde(borrow)] Slice<'a>),
-    /// Inserts a value into a list, before a position.
-    Insert(usize, #[serde(borrow)] Slice<'a>),
-    /// From a position on, removes so many elements.
-    Cut(usize, usize),
-}
-
-/// Encodes edits, one after the other.
-pub fn encode_edits<'a>(edits: impl IntoIterator<Item = Edit<'a>>) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    for edit in edits {
-        codec::encode(&edit, &mut bytes);
-    }
-    bytes
-}
-
-fn decode_edits(mut bytes: &[u8]) -> impl Iterator<Item = Edit<'_>> {
-    std::iter::from_fn(move || {
-        let edit;
-        (edit, bytes) = codec::decode_long_prefix(bytes).ok()?;
-        Some(edit)
-    })
-}
-
-/// At most how many elements these edits add, and how many bytes to the whole value.
-pub fn growth(edits: &[u8]) -> (usize, usize) {
-    let added = decode_edits(edits).filter(|edit| matches!(edit, Edit::Put(..) | Edit::Insert(..))).count();
-    (added, if added > 0 { edits.len() } else { 0 })
-}
-
 /// The number of elements in a whole value, without decoding them. 0 if it is not a collection.
 pub fn count_elements(value: &[u8]) -> usize {
     let length = Kind::of(value).and_then(|_| codec::decode_long_prefix(&value[1..]).ok());
     length.map_or(0, |(length, _)| length)
 }
 
-#[derive(Clone, Debug)]
-pub struct Element {
-    /// A hash of the name, the same on all nodes. Unlike a position, it can be the cursor of a scan.
-    cursor: u64,
-    /// Sorts the elements, together with their names.
-    order: u64,
-    name_bytes: u32,
-    bytes: Arc<[u8]>,
-}
-
-impl Element {
-    fn new(cursor: u64, order: u64, name: &[u8], value: &[u8]) -> Self {
-        let bytes = if name.is_empty() { value.into() } else { [name, value].concat().into() };
-        Self { cursor, order, name_bytes: name.len() as u32, bytes }
-    }
-
-    pub fn name(&self) -> &[u8] {
-        &self.bytes[..self.name_bytes as usize]
-    }
-
-    pub fn value(&self) -> &[u8] {
-        &self.bytes[self.name_bytes as usize..]
-    }
-
-    /// The score in a sorted set.
-    pub fn score(&self) -> f64 {
-        f64::from_bits(if self.order >> 63 == 1 { self.order ^ 1 << 63 } else { !self.order })
-    }
-}
-
-/// The order of a score: a number that sorts as the float does. `None` if the value is not a score.
-fn order_of(value: &[u8]) -> Option<u64> {
-    let score = Some(f64::from_be_bytes(value.try_into().ok()?)).filter(|score| !score.is_nan())?;
-    // The addition turns -0 into 0.
-    let bits = (score + 0.0).to_bits();
-    Some(if bits >> 63 == 1 { !bits } else { bits | 1 << 63 })
-}
-
-/// Above 0, which ends a scan, and below 2^53, because some clients keep cursors in floats. Names that collide slow nothing down.
-fn cursor_of(name: &[u8]) -> u64 {
-    let mut hasher = SipHasher13::new();
-    hasher.write(name);
-    (hasher.finish() >> 11).max(1)
-}
-
-/// How many bytes a length takes in a value.
-fn length_bytes(length: usize) -> usize {
-    match length {
-        0..251 => 1,
-        251..65_536 => 3,
-        _ => 5,
-    }
-}
-
 /// A collection. Clones share their elements.
 #[derive(Clone, Debug)]
 pub struct Collection {
     kind: Kind,
-    ordered: Tree<Element>,
-    /// The same elements by cursor and name. Empty in a list.
-    named: Tree<Element>,
-    /// The order of the next element that is added.
-    next_order: u64,
-    /// The bytes of all elements in the whole value.
-    element_bytes: usize,
+    form: Form,
+    elements: Tree,
+    /// `None` without names, and until there are more than [`UNINDEXED_MAX`].
+    index: Option<Box<Index>>,
 }
 
 impl Collection {
     pub fn new(kind: Kind) -> Self {
-        Self { kind, ordered: Tree::of(Vec::new()), named: Tree::of(Vec::new()), next_order: 0, element_bytes: 0 }
+        let form = kind.form();
+        Self { kind, form, elements: Tree::new(form.shape()), index: None }
     }
 
     /// Decodes a whole value. `None` if it is not a collection.
     pub(crate) fn decode(value: &[u8]) -> Option<Self> {
+        let mut collection = Self::decode_without_index(value)?;
+        collection.index_if_large();
+        collection.has_unique_names().then_some(collection)
+    }
+
+    /// Like [`decode`](Self::decode), for one command on a small collection. It compares and hashes no names.
+    pub(crate) fn decode_without_index(value: &[u8]) -> Option<Self> {
         let kind = Kind::of(value)?;
-        let mut named = Vec::new();
-        let mut ordered: Vec<Element> = if !kind.has_names() {
-            let values: Vec<Slice<'_>> = codec::decode_huge(&value[1..]).ok()?;
-            values.iter().map(|value| Element::new(0, 0, b"", value.0)).collect()
-        } else {
-            let pairs: Vec<(Slice<'_>, Slice<'_>)> = codec::decode_huge(&value[1..]).ok()?;
-            let element = |((name, value), number): ((Slice<'_>, Slice<'_>), u64)| {
-                let order = if kind == Kind::SortedSet { order_of(value.0)? } else { number };
-                Some(Element::new(cursor_of(name.0), order, name.0, value.0))
-            };
-            named = pairs.into_iter().zip(0..).map(element).collect::<Option<_>>()?;
-            named.clone()
-        };
-        ordered.sort_by(|one, other| one.order.cmp(&other.order).then_with(|| one.name().cmp(other.name())));
-        named.sort_unstable_by(|one, other| one.cursor.cmp(&other.cursor).then_with(|| one.name().cmp(other.name())));
-        if named.windows(2).any(|two| two[0].cursor == two[1].cursor && two[0].name() == two[1].name()) {
+        let form = kind.form();
+        let (count, records): (usize, _) = codec::decode_long_prefix(&value[1..]).ok()?;
+        let elements = Tree::of(form.shape(), records).filter(|elements| elements.len() == count)?;
+        let mut collection = Self { kind, form, elements, index: None };
+        if form == Form::Scored {
+            collection.sort_by_scores()?;
+        }
+        Some(collection)
+    }
+
+    /// An imported value may have any order. `None` if an element has no score.
+    fn sort_by_scores(&mut self) -> Option<()> {
+        if !self.all().all(|element| order_of(element.value).is_some()) {
             return None;
         }
-        let next_order = ordered.len() as u64;
-        let element_bytes = ordered.iter().map(|of| bytes_of(kind, of)).sum();
-        Some(Self { kind, ordered: Tree::of(ordered), named: Tree::of(named), next_order, element_bytes })
+        if !self.all().map(Element::sort_key).is_sorted() {
+            let mut sorted = Vec::from_iter(self.all());
+            sorted.sort_unstable_by_key(|element| element.sort_key());
+            self.elements = pack(self.form, sorted.into_iter());
+        }
+        Some(())
+    }
+
+    fn index_if_large(&mut self) {
+        if self.index.is_some() || !self.kind.has_names() || self.len() <= UNINDEXED_MAX {
+            return;
+        }
+        if self.form == Form::Named {
+            self.elements =
+                pack(Form::Numbered, self.all().zip(0..).map(|(element, order)| Element { order, ..element }));
+            self.form = Form::Numbered;
+        }
+        self.index = Some(Box::new(Index::of(self.all().map(Element::sort_key))));
+    }
+
+    fn has_unique_names(&self) -> bool {
+        let mut names: Vec<&[u8]> = match &self.index {
+            Some(index) => index.collisions().map(|pointer| self.follow(pointer).1.name).collect(),
+            None if self.kind.has_names() => self.all().map(Element::name).collect(),
+            None => return true,
+        };
+        names.sort_unstable();
+        names.windows(2).all(|pair| pair[0] != pair[1])
     }
 
     /// The whole value: the kind, the number of elements, and each of them.
     pub fn encode(&self) -> Vec<u8> {
         let mut value = Vec::with_capacity(self.whole_bytes());
         codec::encode(&(self.kind as u8, self.len()), &mut value);
-        for element in self.ordered.iter_from(0) {
-            if self.kind.has_names() {
-                codec::encode(&Slice(element.name()), &mut value);
-            }
-            codec::encode(&Slice(element.value()), &mut value);
+        for record in self.elements.iter_from(0) {
+            value.extend_from_slice(&record[..record.len() - self.number_bytes()]);
         }
         value
+    }
+
+    /// What each record has after its bytes in the whole value.
+    fn number_bytes(&self) -> usize {
+        if self.form == Form::Numbered { NUMBER_BYTES } else { 0 }
     }
 
     pub(crate) fn kind(&self) -> Kind {
@@ -213,56 +172,82 @@ impl Collection {
 
     /// The length of the whole value.
     pub fn whole_bytes(&self) -> usize {
-        1 + length_bytes(self.len()) + self.element_bytes
+        1 + length_bytes(self.len()) + self.elements.bytes() - self.len() * self.number_bytes()
+    }
+
+    /// The bytes that it needs to find names, besides those of the whole value.
+    pub(crate) fn overhead(&self) -> usize {
+        self.len() * self.number_bytes() + self.index.as_ref().map_or(0, |index| index.bytes())
     }
 
     #[expect(clippy::len_without_is_empty, reason = "a collection without elements is deleted")]
     pub fn len(&self) -> usize {
-        self.ordered.len()
+        self.elements.len()
     }
 
     /// The elements at these positions.
-    pub fn range(&self, positions: Range<usize>) -> impl Iterator<Item = &Element> {
-        self.ordered.iter_from(positions.start).take(positions.len())
+    pub fn range(&self, positions: Range<usize>) -> impl Iterator<Item = Element<'_>> {
+        self.elements.iter_from(positions.start).take(positions.len()).map(|record| self.form.decode(record))
     }
 
-    pub fn all(&self) -> impl Iterator<Item = &Element> {
-        self.ordered.iter_from(0)
+    pub fn all(&self) -> impl Iterator<Item = Element<'_>> {
+        self.range(0..self.len())
     }
 
-    pub fn at(&self, position: usize) -> Option<&Element> {
-        self.ordered.get(position)
+    /// All elements, the last one first.
+    pub fn backwards(&self) -> impl Iterator<Item = Element<'_>> {
+        // Records can only be read forwards.
+        const STEP: usize = 64;
+        let ends = (1..=self.len()).rev().step_by(STEP);
+        ends.flat_map(|end| Vec::from_iter(self.range(end.saturating_sub(STEP)..end)).into_iter().rev())
+    }
+
+    pub fn at(&self, position: usize) -> Option<Element<'_>> {
+        self.elements.iter_from(position).next().map(|record| self.form.decode(record))
     }
 
     /// The position of the first element for which `is_before` is false.
-    pub fn partition_point(&self, is_before: impl Fn(&Element) -> bool) -> usize {
-        self.ordered.partition_point(&is_before)
+    pub fn partition_point(&self, is_before: impl Fn(Element<'_>) -> bool) -> usize {
+        self.elements.seek(&|record| is_before(self.form.decode(record))).position()
     }
 
-    /// The position of an element with a name.
-    pub fn position(&self, of: &Element) -> usize {
-        self.partition_point(|held| held.order < of.order || held.order == of.order && held.name() < of.name())
+    pub fn get(&self, name: &[u8]) -> Option<Element<'_>> {
+        self.find(name).map(|(_, element)| element)
     }
 
-    pub fn get(&self, name: &[u8]) -> Option<&Element> {
-        self.find(cursor_of(name), name).1
+    /// The element with a name, and its position.
+    pub fn find(&self, name: &[u8]) -> Option<(usize, Element<'_>)> {
+        let has_name = |(_, element): &(usize, Element<'_>)| element.name == name;
+        match &self.index {
+            Some(index) => index.candidates(name).map(|pointer| self.follow(pointer)).find(has_name),
+            None => self.all().enumerate().find(has_name),
+        }
     }
 
-    /// Where a name is or belongs in `named`, and its element.
-    fn find(&self, cursor: u64, name: &[u8]) -> (usize, Option<&Element>) {
-        let at =
-            self.named.partition_point(&|held| held.cursor < cursor || held.cursor == cursor && held.name() < name);
-        (at, self.named.get(at).filter(|held| held.cursor == cursor && held.name() == name))
+    /// The records from the first one that is not below a sort key.
+    fn seek(&self, key: SortKey<'_>) -> Records<'_> {
+        self.elements.seek(&|record| self.form.decode(record).sort_key() < key)
+    }
+
+    /// The element to which the index points, and its position.
+    fn follow(&self, pointer: SortKey<'_>) -> (usize, Element<'_>) {
+        let mut found = self.seek(pointer);
+        (found.position(), self.form.decode(found.next().expect("the index points to elements")))
     }
 
     /// About `count` elements from a cursor on, and the next cursor, or 0 at the end.
-    pub fn scan(&self, cursor: u64, count: usize) -> (Vec<&Element>, u64) {
-        let mut found: Vec<&Element> = Vec::new();
-        for element in self.named.iter_from(self.named.partition_point(&|held| held.cursor < cursor)) {
-            if found.len() >= count && found.last().is_some_and(|last| last.cursor < element.cursor) {
-                return (found, element.cursor);
+    pub fn scan(&self, cursor: u64, count: usize) -> (Vec<Element<'_>>, u64) {
+        let Some(index) = self.index.as_ref().filter(|_| self.len() > UNINDEXED_MAX) else {
+            return (self.all().collect(), 0);
+        };
+        let mut found = Vec::new();
+        let mut last_cursor = None;
+        for reference in index.iter_from(cursor) {
+            if found.len() >= count && last_cursor.is_some_and(|last| last < reference.cursor) {
+                return (found, reference.cursor);
             }
-            found.push(element);
+            found.push(self.follow(reference.pointer).1);
+            last_cursor = Some(reference.cursor);
         }
         (found, 0)
     }
@@ -270,53 +255,69 @@ impl Collection {
     /// Applies encoded edits. Those that do not fit the collection change nothing.
     pub fn apply(&mut self, edits: &[u8]) {
         for edit in decode_edits(edits) {
-            match (edit, !self.kind.has_names()) {
-                (Edit::Put(name, value), false) => self.put(name.0, value.0),
-                (Edit::Remove(name), false) => {
-                    if let Some(position) = self.get(name.0).map(|held| self.position(held)) {
-                        self.remove(position);
-                    }
+            match edit {
+                Edit::Put(name, score) if self.kind == Kind::SortedSet => self.put_score(name.0, score.0),
+                Edit::Put(name, value) if self.kind.has_names() => self.put(name.0, value.0),
+                Edit::Remove(name) if self.kind.has_names() => self.remove(name.0),
+                Edit::Insert(at, Slice(value)) if !self.kind.has_names() => {
+                    self.insert(at.min(self.len()), Element { name: b"", value, order: 0 });
                 }
-                (Edit::Insert(at, value), true) => self.insert(at.min(self.len()), Element::new(0, 0, b"", value.0)),
-                (Edit::Cut(at, count), _) => {
-                    for _ in 0..count.min(self.len().saturating_sub(at)) {
-                        self.remove(at);
-                    }
-                }
+                Edit::Cut(at, count) => self.cut(at.min(self.len())..at.saturating_add(count).min(self.len())),
                 _ => {}
             }
         }
     }
 
+    /// A new name comes last.
     fn put(&mut self, name: &[u8], value: &[u8]) {
-        let cursor = cursor_of(name);
-        let (at, held) = self.find(cursor, name);
-        let order = match self.kind {
-            Kind::SortedSet => order_of(value),
-            _ => Some(held.map_or(self.next_order, |held| held.order)),
-        };
-        let Some(order) = order else { return };
-        if let Some(position) = held.map(|held| self.position(held)) {
-            self.remove(position);
+        if let Some((position, held)) = self.find(name) {
+            let record = self.form.record(Element { value, ..held });
+            return self.elements.replace(position, &record);
         }
-        let element = Element::new(cursor, order, name, value);
-        self.next_order += 1;
-        self.named.insert(at, element.clone());
-        self.insert(self.position(&element), element);
+        let last = self.len().checked_sub(1).and_then(|position| self.at(position));
+        self.insert(self.len(), Element { name, value, order: last.map_or(0, |last| last.order + 1) });
     }
 
-    fn insert(&mut self, position: usize, element: Element) {
-        self.element_bytes += bytes_of(self.kind, &element);
-        self.ordered.insert(position, element);
+    fn put_score(&mut self, name: &[u8], score: &[u8]) {
+        let Some(order) = order_of(score) else { return };
+        self.remove(name);
+        let element = Element { name, value: score, order };
+        self.insert(self.seek(element.sort_key()).position(), element);
     }
 
-    fn remove(&mut self, position: usize) {
-        let removed = self.ordered.remove(position);
-        self.element_bytes -= bytes_of(self.kind, &removed);
-        if self.kind.has_names() {
-            self.named.remove(self.find(removed.cursor, removed.name()).0);
+    fn insert(&mut self, position: usize, element: Element<'_>) {
+        if let Some(index) = &mut self.index {
+            let from_previous = self.elements.iter_from(position.saturating_sub(1));
+            let mut neighbours = from_previous.map(|record| self.form.decode(record).sort_key());
+            let previous = if position > 0 { neighbours.next() } else { None };
+            index.insert(previous, element.sort_key(), neighbours.next());
+        }
+        self.elements.insert(position, &self.form.record(element));
+        self.index_if_large();
+    }
+
+    fn remove(&mut self, name: &[u8]) {
+        if let Some((position, _)) = self.find(name) {
+            self.cut(position..position + 1);
         }
     }
+
+    fn cut(&mut self, positions: Range<usize>) {
+        if let Some(index) = &mut self.index {
+            for record in self.elements.iter_from(positions.start).take(positions.len()) {
+                index.remove(self.form.decode(record).sort_key());
+            }
+        }
+        self.elements.remove(positions);
+    }
+}
+
+fn pack<'a>(form: Form, elements: impl Iterator<Item = Element<'a>>) -> Tree {
+    let mut records = Vec::new();
+    for element in elements {
+        form.encode(element, &mut records);
+    }
+    Tree::of(form.shape(), &records).expect("the records are whole")
 }
 
 /// Encoded edits that make an empty collection equal to another one, as that was when they were asked for.
@@ -331,7 +332,7 @@ impl Iterator for Pieces {
 
     fn next(&mut self) -> Option<Vec<u8>> {
         let mut edits = Vec::new();
-        for element in self.collection.ordered.iter_from(self.next) {
+        for element in self.collection.range(self.next..self.collection.len()) {
             let value = Slice(element.value());
             let has_names = self.collection.kind.has_names();
             let edit = if has_names { Edit::Put(Slice(element.name()), value) } else { Edit::Insert(self.next, value) };
@@ -342,107 +343,5 @@ impl Iterator for Pieces {
             }
         }
         Some(edits).filter(|edits| !edits.is_empty())
-    }
-}
-
-/// How many bytes an element takes in the whole value.
-pub(crate) fn bytes_of(kind: Kind, element: &Element) -> usize {
-    let name = if kind.has_names() { length_bytes(element.name().len()) } else { 0 };
-    name + length_bytes(element.value().len()) + element.bytes.len()
-}
-
-#[cfg(test)]
-mod tests {
-    use std::collections::BTreeSet;
-
-    use swimring_membership::Rng;
-
-    use super::*;
-
-    fn with(kind: Kind, edits: &[Edit<'_>]) -> Collection {
-        let mut collection = Collection::new(kind);
-        collection.apply(&encode_edits(edits.iter().copied()));
-        collection
-    }
-
-    /// Nodes of all later releases have to read these. Hashes and lists are as 0.1.1 stores them.
-    #[test]
-    fn the_bytes_of_values_and_edits_stay_the_same() {
-        let a = Slice(b"a");
-        let b = Slice(b"b");
-        let score = 1.5_f64.to_be_bytes();
-        assert_eq!(
-            with(Kind::Hash, &[Edit::Put(b, a), Edit::Put(a, a), Edit::Put(b, b)]).encode(),
-            b"\x01\x02\x01b\x01b\x01a\x01a"
-        );
-        assert_eq!(with(Kind::List, &[Edit::Insert(0, a), Edit::Insert(0, b)]).encode(), b"\x02\x02\x01b\x01a");
-        assert_eq!(with(Kind::Set, &[Edit::Put(a, Slice(b""))]).encode(), b"\x04\x01\x01a\x00");
-        assert_eq!(
-            with(Kind::SortedSet, &[Edit::Put(a, Slice(&score))]).encode(),
-            b"\x05\x01\x01a\x08\x3f\xf8\0\0\0\0\0\0"
-        );
-        let edits = encode_edits([Edit::Put(a, b), Edit::Remove(a), Edit::Insert(7, a), Edit::Cut(8, 9)]);
-        assert_eq!(edits, b"\x00\x01a\x01b\x01\x01a\x02\x07\x01a\x03\x08\x09");
-    }
-
-    #[test]
-    fn a_copy_that_was_made_whole_stays_the_same_under_the_same_edits() {
-        for kind in [Kind::Hash, Kind::List, Kind::Set, Kind::SortedSet] {
-            let mut random = Rng::new(kind as u64);
-            let mut original = Collection::new(kind);
-            let mut copy = Collection::new(kind);
-            for step in 0..3_000 {
-                let name = random.index(600).to_string().repeat(1 + random.index(2) * 130).into_bytes();
-                let value = (random.index(40) as f64 - 20.0).to_be_bytes();
-                let at = random.index(original.len() + 2);
-                let name = Slice(&name);
-                let value = Slice(&value);
-                let edit = [Edit::Put(name, value), Edit::Insert(at, name), Edit::Remove(name), Edit::Cut(at, 2)];
-                let edits = encode_edits([edit[random.index(if step % 4 == 0 { 4 } else { 2 })]]);
-                let before = original.whole_bytes();
-                for of in [&mut original, &mut copy] {
-                    of.apply(&edits);
-                }
-                assert!(original.whole_bytes() <= before + growth(&edits).1 + 2);
-                if step % 200 == 0 {
-                    let whole = original.encode();
-                    assert!(copy.encode() == whole && whole.len() == original.whole_bytes());
-                    copy = Collection::decode(&whole).unwrap();
-                } else if step % 200 == 100 {
-                    assert!(copy.encode() == original.encode());
-                    copy = Collection::new(kind);
-                    original.pieces().for_each(|piece| copy.apply(&piece));
-                }
-            }
-            assert!(original.len() > 300);
-        }
-    }
-
-    #[test]
-    fn a_scan_sees_every_element_that_stays_while_others_come_and_go() {
-        let names: Vec<String> = (0..1_000).map(|number| number.to_string()).collect();
-        let put = |number: usize| Edit::Put(Slice(names[number].as_bytes()), Slice(b""));
-        let mut set = with(Kind::Set, &(0..800).map(put).collect::<Vec<_>>());
-        let mut seen = BTreeSet::new();
-        let mut cursor = 0;
-        for step in 0.. {
-            let found;
-            (found, cursor) = set.scan(cursor, 10);
-            assert!(found.iter().all(|element| seen.insert(element.name().to_vec())));
-            if cursor == 0 {
-                break;
-            }
-            set.apply(&encode_edits([put(800 + step), Edit::Cut(0, 1)]));
-            set = Collection::decode(&set.encode()).unwrap();
-        }
-        assert!(names[200..800].iter().all(|name| seen.contains(name.as_bytes())));
-    }
-
-    #[test]
-    fn values_that_break_the_rules_are_no_collections() {
-        let nan = [&b"\x05\x01\x01a\x08"[..], &f64::NAN.to_be_bytes()].concat();
-        for value in [&b""[..], b"\x00a", b"\x01\x02\x01a\x00\x01a\x00", b"\x05\x01\x01a\x01x", b"\x02\x05", &nan] {
-            assert!(Collection::decode(value).is_none(), "{value:?}");
-        }
     }
 }

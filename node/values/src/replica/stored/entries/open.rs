@@ -2,7 +2,7 @@
 //!
 //! A collection arrives as one value, and is opened when it is first used. Small ones stay values, which take less memory.
 //!
-//! An open collection takes up to twenty times the memory of its value. That counts towards the limit only once a write has added elements,
+//! With its index, an open collection takes up to six times the memory of its value. That counts towards the limit only once a write has added elements,
 //! so reads never fill a store. Until then the collection is *cached*, and may become a value again.
 
 use std::borrow::Cow;
@@ -15,10 +15,10 @@ use swimring_ring::KeyHash;
 use super::content::Content;
 use super::journal::{Journal, JournalStep};
 use super::{Change, Entries, Entry, KeyValue, NEVER, PeerId};
-use crate::replica::stored::collection::{Collection, ELEMENT_BYTES, growth};
+use crate::replica::stored::collection::{Collection, count_elements, growth};
 use crate::replica::stored::log::Draft;
 
-/// A collection with more elements or bytes is kept open. Up to here, decoding it takes less time than a call.
+/// A collection with more elements or bytes is kept open. Up to here, copying it takes less time than a call.
 const FLAT_ELEMENTS_MAX: usize = 32;
 const FLAT_BYTES_MAX: usize = 4_096;
 /// Most processes whose edits are remembered: those with copies, and those that stand in for slow ones.
@@ -79,7 +79,7 @@ impl Open {
 
     /// About how much more memory it takes than its value.
     fn overhead(&self) -> usize {
-        self.collection.len() * ELEMENT_BYTES
+        self.collection.overhead()
     }
 
     fn follow(&mut self, peer: PeerId, version: u64) {
@@ -220,11 +220,13 @@ impl Entries {
         if let Some(collection) = entry.collection() {
             return Some(collection.clone());
         }
-        let collection = Collection::decode(entry.content.value())?;
-        if collection.len() > FLAT_ELEMENTS_MAX || collection.whole_bytes() > FLAT_BYTES_MAX {
-            self.keep_open(group, at, collection.clone());
-            self.trim_cache(key_hash, key);
+        let value = entry.content.value();
+        if count_elements(value) <= FLAT_ELEMENTS_MAX && value.len() <= FLAT_BYTES_MAX {
+            return Collection::decode_without_index(value);
         }
+        let collection = Collection::decode(value)?;
+        self.keep_open(group, at, collection.clone());
+        self.trim_cache(key_hash, key);
         Some(collection)
     }
 
