@@ -44,6 +44,8 @@ impl Formats {
     pub const QUICK_REMOVAL: Self = Self(8_192);
     /// Queues: streams, collections of any length, blocking commands, Redis writes with ids, and batches with scripts.
     pub const QUEUES: Self = Self(16_384);
+    /// Patches: replicas get the changed parts of values, and owners intersect sets and measure the memory of a key.
+    pub const PATCHES: Self = Self(32_768);
 
     /// All formats that this release understands.
     pub const OWN: Self = Self(
@@ -61,11 +63,13 @@ impl Formats {
             | Self::LINEAGE.0
             | Self::TRANSFERS.0
             | Self::QUICK_REMOVAL.0
-            | Self::QUEUES.0,
+            | Self::QUEUES.0
+            | Self::PATCHES.0,
     );
 
-    /// Those of the latest release that has added any. A simulated node can hide them.
-    const NEWEST: Self = Self(Self::LINEAGE.0 | Self::TRANSFERS.0 | Self::QUICK_REMOVAL.0 | Self::QUEUES.0);
+    /// Those that 0.1.4 lacks. A simulated node can hide them.
+    const NEWEST: Self =
+        Self(Self::LINEAGE.0 | Self::TRANSFERS.0 | Self::QUICK_REMOVAL.0 | Self::QUEUES.0 | Self::PATCHES.0);
 
     pub(crate) const fn without_newest(self) -> Self {
         Self(self.0 & !Self::NEWEST.0)

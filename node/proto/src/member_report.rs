@@ -64,6 +64,9 @@ pub struct MemberReport {
     /// `None`: it has no store, or no memory limit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub memory: Option<Memory>,
+    /// `None`: it has no store, or runs 0.1.5 or earlier.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub memory_use: Option<MemoryUse>,
     /// `None`: it runs 0.1.2 or earlier.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub load: Option<Load>,
@@ -341,6 +344,44 @@ pub struct SlowDisk {
     pub directory: String,
     /// How long a write takes, with its syncs.
     pub write_ms: u64,
+}
+
+/// What takes the memory of a member, in bytes.
+#[derive(Copy, Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct MemoryUse {
+    /// What its process has in RAM. `None`: its system does not tell.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub resident: Option<u64>,
+    /// `None`: it has none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub budget: Option<u64>,
+    /// At 100, the budget stops the writes of clients, or makes them evict other values.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub fill_percent: Option<u16>,
+    /// Keys and values with their overhead, including replicas.
+    pub values: u64,
+    /// Including receipts.
+    pub tombstones: u64,
+    /// The changes that wait for the disk or for replicas.
+    pub logs: u64,
+    /// What a rebalancing has brought, and the store has not taken yet.
+    pub transfers: u64,
+    /// The connections and buffers of Redis clients.
+    pub clients: u64,
+}
+
+impl MemoryUse {
+    /// What the member counts, with the names that operators see.
+    pub fn parts(&self) -> [(&'static str, u64); 5] {
+        [
+            ("values", self.values),
+            ("tombstones", self.tombstones),
+            ("logs", self.logs),
+            ("transfers", self.transfers),
+            ("clients", self.clients),
+        ]
+    }
 }
 
 /// How much memory a member may take, and how much it can.

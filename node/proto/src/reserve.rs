@@ -9,19 +9,28 @@ const EXACT_UP_TO: usize = 8;
 ///
 /// `own` and `others` are the weights of the members that own keys, in any unit.
 pub fn fill_without_largest(data: &DataCounts, copies: u8, own: f64, others: &[f64]) -> Option<f64> {
+    let growth = growth_without_largest(copies, own, others).filter(|_| !data.evicts)?;
+    Some(growth * fill(data))
+}
+
+/// The fraction of its limits that a store holds.
+pub fn fill(data: &DataCounts) -> f64 {
+    let fraction = |held: usize, limit: usize| if limit == 0 { 0.0 } else { held as f64 / limit as f64 };
+    fraction(data.entries, data.entries_max).max(fraction(data.bytes, data.bytes_max))
+}
+
+/// By which factor the store would grow. `None` if it would get no more values.
+pub fn growth_without_largest(copies: u8, own: f64, others: &[f64]) -> Option<f64> {
     let replicas = usize::from(copies) + 1;
-    if data.evicts || own == 0.0 || others.len() < replicas {
+    if own == 0.0 || others.len() < replicas {
         return None;
     }
     let (largest, weight) = others.iter().enumerate().max_by(|one, other| one.1.total_cmp(other.1))?;
-    let growth = if others.len() <= EXACT_UP_TO {
-        held_share(own, &without(others, largest), replicas) / held_share(own, others, replicas)
-    } else {
-        let total = own + others.iter().sum::<f64>();
-        total / (total - weight)
-    };
-    let fill = |held: usize, limit: usize| if limit == 0 { 0.0 } else { held as f64 / limit as f64 };
-    Some(growth * fill(data.entries, data.entries_max).max(fill(data.bytes, data.bytes_max)))
+    if others.len() <= EXACT_UP_TO {
+        return Some(held_share(own, &without(others, largest), replicas) / held_share(own, others, replicas));
+    }
+    let total = own + others.iter().sum::<f64>();
+    Some(total / (total - weight))
 }
 
 /// The fraction of all values that a member holds: it either owns a key, or holds it among the members after the owner.

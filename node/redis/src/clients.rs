@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -15,7 +15,9 @@ use tokio::sync::{Mutex, Semaphore};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use self::buffers::Buffers;
 pub use self::direct::DirectClient;
+pub(crate) use self::keyed::Releases;
 use self::list::{Clients, Stage};
 pub use self::passwords::Passwords;
 use self::session::Session;
@@ -25,6 +27,7 @@ use crate::node::Redis;
 
 mod backlog;
 mod blocked;
+mod buffers;
 mod calling;
 mod connection;
 mod direct;
@@ -40,6 +43,7 @@ pub(super) mod renames;
 pub(super) mod repeating;
 mod scripts;
 mod session;
+mod sets;
 pub(super) mod sharing;
 pub(super) mod statistics;
 mod stream;
@@ -122,8 +126,7 @@ struct Shared {
     log_dedup: Once,
     /// One permit for each connected client.
     permits: Arc<Semaphore>,
-    /// The memory of all clients that do not read their answers.
-    backlog_bytes: Arc<AtomicUsize>,
+    buffers: Arc<Buffers>,
     /// Whether clients have asked to be told when the node stops.
     has_move_listeners: AtomicBool,
     /// Cancelled when handshakes have to end, because all connections are closed.
@@ -148,6 +151,7 @@ pub async fn serve_all(
     ending: CancellationToken,
 ) {
     let shared = Arc::new(Shared {
+        buffers: Arc::new(redis.store().map(Buffers::of).unwrap_or_default()),
         redis,
         passwords,
         clients: Clients::default(),
@@ -155,7 +159,6 @@ pub async fn serve_all(
         failed_logins: Mutex::default(),
         log_dedup: Once::default(),
         permits: telemetry::client_places::open("Redis", CLIENTS_MAX),
-        backlog_bytes: Arc::default(),
         has_move_listeners: AtomicBool::new(false),
         closing: CancellationToken::new(),
     });

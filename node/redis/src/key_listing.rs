@@ -6,11 +6,11 @@ use serde::{Deserialize, Serialize};
 use swimring_membership::codec::{self, Blob, Malformed, Slice};
 use swimring_runtime::service::{Entry, Request, ServiceError, handler};
 use swimring_values::encode;
-use swimring_values::replica::{Access, GROUPS_LOG2};
+use swimring_values::replica::GROUPS_LOG2;
 use swimring_values::store::{Replica, Store};
 
 pub(crate) use self::cursor::Cursor;
-use crate::commands::stored_key;
+use crate::keyspace;
 
 mod cursor;
 mod page;
@@ -84,19 +84,13 @@ async fn encoded_page(store: &Store, scan: Scan<'_>, rank: Option<u32>) -> Vec<u
 
 /// Counts the keys of a database that this node owns.
 async fn count(store: &Store, database: u8) -> u64 {
-    let now = store.now().unwrap_or_default();
-    let prefix = stored_key(database, b"");
-    let mut sum = 0;
-    for group in 0..1 << GROUPS_LOG2 {
-        store.claimed(group).await;
-        let count_group = |replica: &Replica| {
-            let entries = replica.entries().group(group).iter();
-            let keys = entries.filter(|entry| entry.is_live(now) && entry.content().key().starts_with(&prefix));
-            keys.filter(|entry| replica.access(entry.place()) == Access::Served).count() as u64
-        };
-        sum += store.with(count_group).unwrap_or(0);
+    if store.with(Replica::serves_all_owned) == Some(false) {
+        for group in 0..1 << GROUPS_LOG2 {
+            store.claimed(group).await;
+        }
     }
-    sum
+    let keyspace = keyspace::count_own(store).await;
+    keyspace.0.get(usize::from(database)).map_or(0, |count| count.keys)
 }
 
 #[cfg(test)]

@@ -1,18 +1,14 @@
-//! Counts the keys of all databases for `INFO`.
+//! Counts the keys of all databases for `INFO` and `DBSIZE`.
 //!
-//! Client libraries send `INFO` with each new connection, and a count looks at every entry. So both the node that asks and the members
-//! that answer reuse a recent result.
-
-use std::sync::Arc;
+//! Client libraries send `INFO` with each new connection, and a count asks every member. So a node reuses a recent result.
 
 use serde::{Deserialize, Serialize};
 use swimring_runtime::service::{Entry, Request, ServiceError, handler};
 use swimring_values::encode;
-use swimring_values::replica::stored::counter::KEYS_WITH_KINDS;
-use swimring_values::replica::{Access, GROUPS_LOG2};
-use swimring_values::store::Store;
+use swimring_values::replica::stored::entries::KeyCounts;
+use swimring_values::store::{Replica, Store};
 use tokio::sync::Mutex;
-use tokio::task::coop::consume_budget;
+use tokio::task::yield_now;
 use tokio::time::Instant;
 
 use crate::commands::DATABASES;
@@ -60,38 +56,31 @@ impl CachedKeyspace {
     }
 }
 
-pub(super) fn service(store: Store, cache: Arc<CachedKeyspace>) -> Entry {
+pub(super) fn service(store: Store) -> Entry {
     let answer = move |_: Request| {
         let store = store.clone();
-        let cache = Arc::clone(&cache);
-        async move {
-            // In a task of its own: with many keys the caller gives up, and then gets the result next time.
-            let counted = tokio::spawn(async move { cache.or_count(count_own(&store)).await });
-            Ok::<_, ServiceError>(encode(&counted.await.map_err(|_| "the node has ended")?))
-        }
+        async move { Ok::<_, ServiceError>(encode(&count_own(&store).await)) }
     };
     Entry::new(handler(answer)).everywhere()
 }
 
 /// Counts the keys that this node serves. Does not wait for keys that are moving here.
 pub(super) async fn count_own(store: &Store) -> Keyspace {
-    let now = store.now().unwrap_or_default();
-    let mut keyspace = Keyspace::default();
-    for group in 0..1 << GROUPS_LOG2 {
-        store.with(|replica| {
-            for entry in replica.entries().group(group).iter().filter(|entry| entry.is_live(now)) {
-                if let [KEYS_WITH_KINDS, database @ ..DATABASES, ..] = entry.content().key()
-                    && replica.access(entry.place()) == Access::Served
-                {
-                    let count = &mut keyspace.0[usize::from(*database)];
-                    count.keys += 1;
-                    count.expiring += u64::from(entry.expires().is_some());
-                }
-            }
-        });
-        consume_budget().await;
+    let count = |replica: &mut Replica| {
+        let counts = replica.count_keys(store.now().unwrap_or_default());
+        let of = |counts: &KeyCounts, database: usize| KeyCount {
+            keys: counts[database].keys as u64,
+            expiring: counts[database].expiring as u64,
+        };
+        Some(counts.map(|counts| Keyspace(std::array::from_fn(|database| of(&counts, database)))))
+    };
+    loop {
+        match store.change(count) {
+            None => return Keyspace::default(),
+            Some(Some(keyspace)) => return keyspace,
+            Some(None) => yield_now().await,
+        }
     }
-    keyspace
 }
 
 #[cfg(test)]

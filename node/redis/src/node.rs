@@ -9,10 +9,10 @@ use swimring_values::store::Store;
 use swimring_values::watches::{Streams, Subject};
 
 use crate::channels::{self, Channels};
-use crate::clients::renames;
 use crate::clients::repeating::WriteIds;
 use crate::clients::sharing::Sharing;
 use crate::clients::statistics::Statistics;
+use crate::clients::{Releases, renames};
 use crate::keyspace::{self, CachedKeyspace};
 use crate::known_scripts::{self, KnownScripts};
 use crate::parcels::{self, Parcels};
@@ -29,11 +29,10 @@ pub(crate) struct Common {
     /// The commands that wait for a call to their owner.
     pub(crate) sharing: Sharing,
     pub(crate) write_ids: WriteIds,
+    pub(crate) releases: Releases,
     pub(crate) waiters: Streams<Waiter>,
     pub(crate) parcels: Parcels,
     pub(crate) statistics: Statistics,
-    /// The last count of this node's keys.
-    pub(crate) own_keys: Arc<CachedKeyspace>,
     /// The last count of the cluster's keys.
     pub(crate) all_keys: CachedKeyspace,
 }
@@ -60,7 +59,7 @@ impl RedisSetup {
             node.add_stream_service(Waiter::SERVICE, waiting::service(store.clone()));
             node.add_service(key_listing::SERVICE, key_listing::service(store.clone()));
             node.add_service(renames::SERVICE, renames::service(store.clone()));
-            node.add_service(keyspace::SERVICE, keyspace::service(store.clone(), Arc::clone(&common.own_keys)));
+            node.add_service(keyspace::SERVICE, keyspace::service(store.clone()));
             node.add_service(export::SERVICE, export::service(store.clone(), common.parcels.clone()));
             node.add_service(export::holders::SERVICE, export::holders::service(store.clone(), common.parcels.clone()));
             node.add_service(parcels::SERVICE, parcels::service(store.clone(), common.parcels.clone()));
@@ -92,6 +91,10 @@ impl Redis {
 
     pub(crate) fn has_queues(&self) -> bool {
         self.store().is_some_and(Store::has_queues)
+    }
+
+    pub(crate) fn has_patches(&self) -> bool {
+        self.store().is_some_and(Store::has_patches)
     }
 
     pub(crate) fn store(&self) -> Option<&Store> {

@@ -231,7 +231,8 @@ fn store(replica: &mut Replica, now: Instant, program: &Program, done: &RunResul
         return Commit::Conflict;
     }
     let writes_before = replica.writes_so_far();
-    if !transaction.apply(replica, now, key_hash, copies) {
+    let has_room_for_receipt = program.ticket.is_none_or(|ticket| ticket.fits(replica, key_hash));
+    if !has_room_for_receipt || !transaction.apply(replica, now, key_hash, copies) {
         return refuse(full());
     }
     if let (Some(ticket), Ending::Answer(answer, messages)) = (program.ticket, ending)

@@ -26,7 +26,7 @@ pub(crate) use self::tickets::{Ticket, Tickets};
 use crate::channels::Channels;
 use crate::commands::gaps::may_be_missing;
 use crate::commands::reply::Reply;
-use crate::commands::run::{Database, is_internal};
+use crate::commands::run::{Database, full, is_internal};
 use crate::commands::split::Command;
 use crate::commands::table::{Since, count_keys, find};
 use crate::commands::{inline_key, tag};
@@ -173,6 +173,7 @@ fn count_scripts(store: &Store, program: &Program, database: u8) {
 /// The latest commands that all members know.
 pub(crate) fn common_commands(store: &Store) -> Since {
     match (store.has_queues(), store.has_collections()) {
+        (true, _) if store.has_patches() => Since::Patches,
         (true, _) => Since::Queues,
         (false, true) => Since::Collections,
         (false, false) => Since::Always,
@@ -269,6 +270,8 @@ enum Decision {
     Recall(RecalledReplies),
     /// The majority rule refuses them, because their values may be at lost members.
     Refuse,
+    /// Their receipt would not fit.
+    Full,
     /// They get no reply, and the client's node sends them again.
     Postpone,
 }
@@ -343,6 +346,7 @@ fn run_all<'a>(
                 receipts.push((key_hash, ticket.id.key(key_hash).into()));
                 match ticket.recall(database.store, key_hash) {
                     Some(recalled) => decision = Decision::Recall(recalled),
+                    None if !ticket.fits(database.store, key_hash) => decision = Decision::Full,
                     None => {
                         ticketed =
                             Some(TicketedRun { ticket, first: at, writes_before: database.store.writes_so_far() })
@@ -353,6 +357,7 @@ fn run_all<'a>(
         replies.push(match decision {
             Decision::Recall(ref mut recalled) => Some(recalled.take_next()),
             Decision::Postpone => None,
+            Decision::Full => Some(full()),
             Decision::Refuse => {
                 refused.push(at);
                 Some(may_be_missing())

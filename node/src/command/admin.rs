@@ -8,7 +8,7 @@ use hyper::body::Bytes;
 use hyper::{Method, StatusCode};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use swimring::forwarder::wire::Refusal;
-use swimring::server::admin::{AdminAddress, DataAnswer, Lookup, MemberTable, RingLines};
+use swimring::server::admin::{AdminAddress, DataAnswer, Large, Lookup, MemberTable, RingLines};
 use swimring::server::http::VALUE_BYTES_MAX;
 use swimring::server::kv::Keys;
 use swimring::server::readiness::{Health, HealthReport};
@@ -116,7 +116,7 @@ async fn ask(
         Request::Uncordon => (Method::POST, "/uncordon".to_owned()),
         Request::Weigh(weight) => (Method::POST, format!("/weigh?weight={weight}")),
         Request::Log(level) => (Method::POST, format!("/log?level={}", encoded(level))),
-        Request::Data => (Method::GET, "/data".to_owned()),
+        Request::Data => (Method::GET, "/data?largest=true".to_owned()),
         Request::Resume => (Method::POST, "/data/resume".to_owned()),
         Request::GiveUp => (Method::POST, "/data/give-up".to_owned()),
         Request::ResetMajority => (Method::POST, "/majority/reset".to_owned()),
@@ -337,12 +337,15 @@ fn show_lookup(lookup: &Lookup) {
 }
 
 fn show_data(report: &DataAnswer) {
-    let DataAnswer { stored: data, saving, .. } = report;
+    let DataAnswer { stored: data, saving, memory, largest, .. } = report;
     if saving.as_ref().is_some_and(|saving| saving.is_loading) {
         return outln!("the node has not taken its saved values yet; `swimring status` says what it waits for");
     }
     outln!("values: {} of at most {}", data.entries, data.entries_max);
     outln!("memory: {} of at most {}, for keys and values", readable(data.bytes), readable(data.bytes_max));
+    if let Some(memory) = memory {
+        outln!("in all: {}", super::memory::summary(memory));
+    }
     if let Some(saving) = saving {
         let problem =
             saving.problem.as_ref().map(|problem| format!(", but nothing for {} s: {problem}", saving.unsaved_for_s));
@@ -359,6 +362,20 @@ fn show_data(report: &DataAnswer) {
     }
     if rows.iter().all(|(count, _)| *count == 0) {
         outln!("nothing moves, and all values have their copies");
+    }
+    if let Some(largest) = largest {
+        show_largest("keys", &largest.keys);
+        show_largest("tags", &largest.tags);
+    }
+}
+
+fn show_largest(what: &str, largest: &[Large]) {
+    if !largest.is_empty() {
+        outln!("largest {what}:");
+    }
+    for Large { name, of, keys, bytes, .. } in largest {
+        let count = if *keys > 1 { format!(", {keys} keys") } else { String::new() };
+        outln!("{:>12}  {name:?} ({}{count})", readable(*bytes), of.escape_debug());
     }
 }
 

@@ -169,6 +169,7 @@ impl Endpoint {
             outln!("");
             outln!("cluster {}, as {} sees it at {}", overview.cluster, overview.own, overview.at);
             show_lines(members::table(&overview.members, &overview.problems, None));
+            show_lines(super::memory::lines(reports(&overview)));
             show_lines(front::table(front::proxies(&overview.members), &front::Rates::new()));
             show_lines(work::table(reports(&overview)));
             show_lines(live::table(reports(&overview)));

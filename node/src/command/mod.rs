@@ -33,6 +33,7 @@ mod jobs;
 mod leaving;
 mod local_node;
 mod maps;
+mod memory;
 mod node;
 mod run;
 mod screen;

@@ -39,7 +39,7 @@ use swimring_runtime::telemetry::event_log::EventLog;
 use swimring_runtime::transport::file_limit;
 use swimring_runtime::transport::identity_source::IdentitySource;
 use swimring_values::node::Values;
-use swimring_values::store::options::store;
+use swimring_values::store::options::standalone_store;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 use tracing_appender::non_blocking::ErrorCounter;
@@ -135,7 +135,7 @@ async fn serve(
     let render = install_metrics(logging.dropped).map_err(Failure::with(INTERNAL_ERROR))?;
     let passed = passed.assign(&listeners::services(&args)).map_err(|problem| Failure(WRONG_USAGE, problem))?;
     validation::check(&args, &listeners::services_with(&args, &passed)).map_err(Failure::with(WRONG_USAGE))?;
-    let store = store(&args.options, args.eviction, OperatingSystem.memory_limit());
+    let store = standalone_store(&args.options, args.eviction, OperatingSystem.memory_limit());
     let identity = args.identity.take().expect("the command line was checked").map_err(Failure::with(REFUSED))?;
     let mut host = args.options.host_settings(identity.clone());
     let advertised = tokio::select! {

@@ -25,6 +25,7 @@ use swimring_membership::{Member, Phase, State as MemberState};
 pub use self::address::{AdminAddress, AdminListener};
 use super::cordon::{cordon_unless_last, has_successor};
 use super::kv::Store;
+pub use super::largest::{Large, Largest};
 use super::overview::Overviews;
 use super::readiness::{Departure, HealthReport};
 #[cfg(feature = "runtime")]
@@ -409,13 +410,26 @@ pub struct DataAnswer {
     /// The state of its saved files. `None` if it does not save.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub saving: Option<swimring_proto::report::SavingReport>,
+    /// What takes its memory. `None` from 0.1.5 and earlier.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub memory: Option<swimring_proto::member_report::MemoryUse>,
+    /// Only if the request has asked for it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub largest: Option<Largest>,
 }
 
-async fn data(State(admin): State<Admin>) -> Response {
-    match &admin.store {
-        Some(store) => Json(DataAnswer { stored: store.data(), saving: store.saving_report() }).into_response(),
-        None => (StatusCode::NOT_FOUND, "this node has no store\n").into_response(),
-    }
+#[derive(Deserialize)]
+struct DataQuestion {
+    /// The answer then names keys, so a bundle for a bug report does not ask for it.
+    #[serde(default)]
+    largest: bool,
+}
+
+async fn data(State(admin): State<Admin>, Query(question): Query<DataQuestion>) -> Response {
+    let Some(store) = &admin.store else { return (StatusCode::NOT_FOUND, "this node has no store\n").into_response() };
+    let largest = if question.largest { Some(Largest::of(store).await) } else { None };
+    let memory = Some(store.memory_use());
+    Json(DataAnswer { stored: store.data(), saving: store.saving_report(), memory, largest }).into_response()
 }
 
 async fn resume(State(admin): State<Admin>) -> Response {

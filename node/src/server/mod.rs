@@ -8,6 +8,7 @@ mod effects;
 pub mod http;
 mod http_idle;
 mod jobs;
+mod largest;
 pub mod local_host;
 mod maps;
 pub mod overview;

@@ -24,6 +24,7 @@ mod incidents;
 mod library;
 mod lifecycle;
 mod load;
+mod memory;
 mod mistakes;
 mod queues;
 mod readme;

@@ -117,9 +117,12 @@ fn a_command_with_much_data_costs_no_more_than_its_length() {
     assert_eq!(client.ask(&[&["HSET", "h"], &fields[..]].concat()), ":200000");
     assert_eq!(client.ask(&[&["HDEL", "h"], &fields[..]].concat()), ":200000");
     assert_eq!(client.ask(&["SET", "text", &"x".repeat(10 << 20)]), "+OK");
-    let read = talk(&a, &format!("MULTI\n{}EXEC", "STRLEN text\n".repeat(120)));
-    assert!(read.contains(" *120 :10485760 ") && read.ends_with("used too much of large values"), "{read}");
-    assert_eq!(talk(&a, &"STRLEN text\n".repeat(40)), vec![":10485760"; 40].join(" "));
+    let in_transaction = |command: &str| talk(&a, &format!("MULTI\n{}EXEC", command.repeat(120)));
+    assert!(in_transaction("STRLEN text\n").ends_with(" :10485760"));
+    let copy = "APPEND text \"\"\n";
+    let copied = in_transaction(copy);
+    assert!(copied.contains(" *120 :10485760 ") && copied.ends_with("used too much of large values"), "{copied}");
+    assert_eq!(talk(&a, &copy.repeat(40)), vec![":10485760"; 40].join(" "));
     // The client reads no answer before it has sent everything.
     assert_eq!(client.ask(&["SET", "long", &"x".repeat(40 << 20)]), "-ERR Protocol error: invalid bulk length");
 }

@@ -37,6 +37,8 @@ const FIRST_WITH_QUEUES: &str = "0.1.5";
 struct Release {
     number: String,
     program: PathBuf,
+    /// For nodes that save their values.
+    options: &'static [&'static str],
 }
 
 impl Release {
@@ -46,7 +48,12 @@ impl Release {
     }
 
     fn today() -> Self {
-        Self { number: env!("CARGO_PKG_VERSION").into(), program: PROGRAM.into() }
+        Self { number: env!("CARGO_PKG_VERSION").into(), program: PROGRAM.into(), options: &[] }
+    }
+
+    /// Today's release, as `docs/upgrading.md` says to run it before a rollback.
+    fn before_a_rollback() -> Self {
+        Self { options: &["--save-whole"], ..Self::today() }
     }
 
     /// The earlier releases from `oldest` on, in their order.
@@ -55,7 +62,11 @@ impl Release {
         let mut releases = Vec::new();
         for file in std::fs::read_dir(directory).expect("the directory exists") {
             let file = file.expect("the directory can be listed");
-            releases.push(Self { number: file.file_name().to_string_lossy().into(), program: file.path() });
+            releases.push(Self {
+                number: file.file_name().to_string_lossy().into(),
+                program: file.path(),
+                options: &[],
+            });
         }
         let parts = |number: &str| -> Vec<u32> { number.split('.').map(|part| part.parse().expect(number)).collect() };
         releases.sort_by_key(|release| parts(&release.number));
@@ -72,7 +83,7 @@ impl Release {
     fn start_saving(&self, testbed: &Testbed) -> [Node; 3] {
         let nodes = start_all(["a", "b", "c"], |name, seeds| {
             let options = ["--save", &testbed.path_to(&format!("{name}.saved")), "--redis", "127.0.0.1:0"];
-            testbed.start_program(&self.program, name, seeds, &options)
+            testbed.start_program(&self.program, name, seeds, &[&options, self.options].concat())
         });
         wait_for_agreement(&nodes.each_ref(), 3);
         assert!(nodes[0].run(&["check", "--wait", "20"]).status.success());
@@ -165,7 +176,7 @@ fn an_upgrade_and_a_rollback_that_kill_each_node_lose_no_acknowledged_write() {
 fn a_durable_cluster_with_queues_fails_no_command_in_an_upgrade_or_a_rollback() {
     for earlier in Release::since(FIRST_WITH_QUEUES) {
         let mut cluster = DurableCluster::start(&earlier);
-        for release in [&Release::today(), &earlier] {
+        for release in [&Release::today(), &Release::before_a_rollback(), &earlier] {
             cluster.roll_under_load(release);
             cluster.kill_and_start_all(release);
         }
@@ -201,6 +212,21 @@ fn each_release_starts_from_the_saved_files_of_the_other() {
     }
     for earlier in Release::since(FIRST_WITH_MAJORITY) {
         assert_voters_can_swap_releases(&earlier, &today);
+    }
+}
+
+#[test]
+#[ignore = "needs the programs of earlier releases"]
+fn a_rollback_keeps_the_values_that_were_saved_as_patches() {
+    let long = "l".repeat(1_000);
+    for earlier in Release::since(FIRST_WITH_SAVING) {
+        let testbed = Testbed::new();
+        let mut nodes = Release::today().start_saving(&testbed);
+        assert_eq!(served(&nodes[0], &format!("SET log {long}\nAPPEND log !\nEXPIRE log 9999")), "+OK :1001 :1");
+        stop_all(&mut nodes);
+        stop_all(&mut Release::before_a_rollback().start_saving(&testbed));
+        let nodes = earlier.start_saving(&testbed);
+        assert_eq!(served(&nodes[1], "GETRANGE log -2 -1\nPERSIST log"), "$2 l! :1");
     }
 }
 

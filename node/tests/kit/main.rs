@@ -3,6 +3,7 @@
 //! Each runs few seeds, so that each takes seconds. `SWIMRING_TEST_SEED=0..100` runs more.
 
 mod at_owner;
+mod budget;
 mod clocks;
 mod clusters;
 mod collections;
@@ -28,6 +29,7 @@ mod not_ready;
 mod old_copies;
 mod pair;
 mod panics;
+mod patches;
 mod random_faults;
 mod reasons;
 mod receipts;
@@ -76,12 +78,16 @@ struct Stores(Arc<Lock<BTreeMap<usize, Store>>>);
 
 impl Stores {
     async fn start(sim: &Sim, count: usize, new: fn() -> Store) -> Self {
+        Self::start_with(sim, count, new, |builder| builder).await
+    }
+
+    async fn start_with(sim: &Sim, count: usize, new: fn() -> Store, configure: fn(Builder) -> Builder) -> Self {
         let stores = Self::default();
         let made = stores.clone();
         let app = move |number, builder: Builder| {
             let store = new();
             made.0.lock().insert(number, store.clone());
-            builder.store(store)
+            configure(builder).store(store)
         };
         sim.launch(count, app).await;
         sim.settled().await;

@@ -30,15 +30,13 @@ pub use self::outages::missing::Told;
 use self::saving::Saving;
 use self::stored::Stored;
 use self::stored::durability::Step;
-use self::stored::entries::{Entries, Entry, Eviction};
+use self::stored::entries::{Entries, Entry, Eviction, KeyCounts};
 pub use self::stored::requests::{Outgoing, Progress, RequestOutcome};
 pub use self::stored::tombstones::DroppedTombstones;
 use self::stored::versions::EARLIEST_TIME;
 pub use self::stored::wakeups::WatcherId;
 pub use self::stored::{Access, Basis, GROUPS_LOG2, StoreConfig};
 use self::switching::Switch;
-#[cfg(feature = "store")]
-pub(crate) use self::writes::Reserve;
 
 pub mod compat;
 mod delegation;
@@ -49,6 +47,7 @@ pub mod fuzzing;
 #[cfg(test)]
 mod golden;
 mod holdings;
+mod memory;
 mod mode;
 pub mod moving;
 mod outages;
@@ -115,6 +114,19 @@ impl<W> Replica<W> {
         self.stored.entries.rank_some(group)
     }
 
+    /// Whether it has completed the claims of all keys that it owns.
+    #[doc(hidden)]
+    pub fn serves_all_owned(&self) -> bool {
+        self.stored.view.as_ref().is_some_and(|view| view.owned.is_among(&self.stored.serving))
+    }
+
+    /// The Redis keys that this node serves. `None`: it has done a part of the work, so ask again.
+    #[doc(hidden)]
+    pub fn count_keys(&mut self, now: Instant) -> Option<KeyCounts> {
+        let Stored { entries, view, serving, .. } = &mut self.stored;
+        entries.count_keys(now, view.as_ref().map_or(serving, |view| &view.owned), serving)
+    }
+
     /// Drops the entries of other owners, in a store that cannot hand them over. With `all`, drops its own as well.
     pub fn drop_lost(&mut self, all: bool) {
         let Some(view) = &self.stored.view else { return };
@@ -158,7 +170,7 @@ impl<W> Replica<W> {
 
     /// What a node tells others of its values, if each has so many `copies`.
     pub fn counts(&self, now: Instant, copies: u8) -> DataCounts {
-        let limits = self.stored.entries.limits();
+        let limits = self.effective_limits();
         let progress = self.progress();
         DataCounts {
             entries: self.stored.entries.len(),

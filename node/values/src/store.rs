@@ -29,12 +29,15 @@ pub use self::contents::StoredData;
 use self::effects::RecentFailures;
 pub use self::files::offline::{LeftOut, SavedValues, suffix_of_saved_file};
 use self::locking::Locked;
+#[doc(hidden)]
+pub use self::memory::ClientMemory;
 pub use self::operations::{Copied, Mode, Retry, Step};
 pub use self::reserving::Reservation;
 use self::saving::Saving;
 use self::time_of_day::DayOffset;
+use crate::replica::stored::budget::Budget;
 use crate::replica::stored::cells::Cells;
-use crate::replica::stored::entries::{Eviction, KeyValue, StoreLimits};
+use crate::replica::stored::entries::{Eviction, KeyValue, RepackCursor, StoreLimits};
 
 mod contents;
 pub(super) mod driver;
@@ -45,6 +48,7 @@ pub(super) mod gaps;
 mod hand_over;
 pub(super) mod loading;
 mod locking;
+mod memory;
 mod operations;
 #[doc(hidden)]
 pub mod options;
@@ -104,6 +108,8 @@ struct Shared {
     /// Whether all members know sets, sorted sets, and the commands that came with them.
     has_collections: AtomicBool,
     has_queues: AtomicBool,
+    has_patches: AtomicBool,
+    clients: Arc<ClientMemory>,
     /// Whether this node waits for nodes with saved values, and whether its claims wait for such a node.
     awaits_nodes: AtomicBool,
     awaits_files: AtomicBool,
@@ -131,7 +137,9 @@ struct Settings {
     eviction: Eviction,
     saving: Option<Arc<Saving>>,
     syncs: bool,
+    saves_whole_values: bool,
     expected: usize,
+    budget: Option<Budget>,
 }
 
 /// What the store's lock protects.
@@ -146,6 +154,9 @@ struct Held {
     owned: Option<(u128, Arc<Cells>)>,
     /// When the timers are looked at next.
     planned: Instant,
+    /// When the memory is measured next.
+    measure_at: Instant,
+    repacking: Option<RepackCursor>,
     /// Held while the task that sends requests is about to look for some.
     cork: Option<Cork>,
     /// What the voters were last told.
@@ -179,6 +190,8 @@ impl Store {
             held: Mutex::default(),
             has_collections: AtomicBool::new(false),
             has_queues: AtomicBool::new(false),
+            has_patches: AtomicBool::new(false),
+            clients: Arc::default(),
             awaits_nodes: AtomicBool::new(false),
             awaits_files: AtomicBool::new(false),
             node: OnceLock::new(),
@@ -210,6 +223,14 @@ impl Store {
     #[must_use]
     pub fn synced(self) -> Self {
         self.settings().syncs = true;
+        self
+    }
+
+    /// Saves each change as a whole value, and replaces data files that have only the changed parts. 0.1.5 can then read the files, so
+    /// set this before a rollback. Default: a small change of a long value takes few bytes.
+    #[must_use]
+    pub fn saving_whole_values(self) -> Self {
+        self.settings().saves_whole_values = true;
         self
     }
 
@@ -260,6 +281,12 @@ impl Store {
     #[doc(hidden)]
     pub fn has_queues(&self) -> bool {
         self.0.has_queues.load(Relaxed)
+    }
+
+    /// Whether all members have [`Formats::PATCHES`](swimring_membership::Formats::PATCHES).
+    #[doc(hidden)]
+    pub fn has_patches(&self) -> bool {
+        self.0.has_patches.load(Relaxed)
     }
 
     fn settings(&self) -> MutexGuard<'_, Settings> {
@@ -349,6 +376,7 @@ impl Store {
 
     /// Wakes the callers that can continue, and the tasks that have something to do. Called after every change.
     fn release(&self, now: Instant, mut held: Locked<'_>) {
+        self.measure_if_due(now, &mut held);
         if held.replica.as_ref().is_some_and(Replica::follows_epochs) {
             self.tell_voters(&mut held);
         }

@@ -81,7 +81,7 @@ impl Settings {
             syncs: options.save_sync,
             copies: options.copies,
             eviction,
-            has_small_stores: options.max_entries.or(options.max_memory).is_some(),
+            has_small_stores: options.max_entries.or(options.max_memory).or(options.memory).is_some(),
             has_hidden_writes: !script.work.is_empty() || script.data.kinds.contains(&Kind::Order),
             deadline: script.data.deadline,
             detection,

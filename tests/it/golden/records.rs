@@ -87,11 +87,13 @@ fn member(name: &str, now: Instant) -> Membership {
 fn a_record_ends_with_the_formats_that_its_node_understands() {
     let record = member("a", Instant::from_millis(1_000)).record().clone();
     let of_first_release = "016101000100007f000001fb0a1f007f000001fb0b1f00010000";
-    assert_eq!(hex(record.bytes()), format!("{of_first_release}fbff7f"));
+    assert_eq!(hex(record.bytes()), format!("{of_first_release}fbffff"));
     assert!(record.formats().contains(Formats::RELAYED_PACKETS));
     let cluster = Name::new("test").expect("the name is valid");
     let earlier = Record::parse(&cluster, bytes(of_first_release)).expect("the record is valid");
     assert_eq!(earlier.formats(), Formats::default());
+    let of_0_1_5 = Record::parse(&cluster, bytes(&format!("{of_first_release}fbff7f"))).expect("the record is valid");
+    assert!(of_0_1_5.formats().contains(Formats::QUEUES) && !of_0_1_5.formats().contains(Formats::PATCHES));
     let all =
         Record::parse(&cluster, bytes(&format!("{of_first_release}fdffffffffffffffff"))).expect("the record is valid");
     assert!(all.formats().contains(Formats::OWN), "bits of later releases are ignored");
@@ -115,10 +117,12 @@ fn each_format_keeps_its_bit() {
         Formats::TRANSFERS,
         Formats::QUICK_REMOVAL,
         Formats::QUEUES,
+        Formats::PATCHES,
     ];
     assert_eq!(
         codec::decode(&[
-            1, 2, 4, 8, 16, 32, 64, 128, 251, 0, 1, 251, 0, 2, 251, 0, 4, 251, 0, 8, 251, 0, 16, 251, 0, 32, 251, 0, 64
+            1, 2, 4, 8, 16, 32, 64, 128, 251, 0, 1, 251, 0, 2, 251, 0, 4, 251, 0, 8, 251, 0, 16, 251, 0, 32, 251, 0,
+            64, 251, 0, 128
         ]),
         Ok(formats)
     );
@@ -133,7 +137,7 @@ fn offers_follow_the_formats() {
         offers.services_only_weight = Some(3);
         offers.work = vec![WorkOffer::new(OfferId::of("foobar"), 16, true)];
     });
-    let without_offers = "016101010100007f000001fb0a1f007f000001fb0b1f00010000fbff7f";
+    let without_offers = "016101010100007f000001fb0a1f007f000001fb0b1f00010000fbffff";
     let pinned = format!("{without_offers}0101e40c292c010301bf9cf9681001");
     assert_eq!(hex(member.record().bytes()), pinned);
     let cluster = Name::new("test").expect("the name is valid");
@@ -164,7 +168,7 @@ fn commitments_follow_the_impairment() {
     commitments.stops_tasks = true;
     member.announce(now, Phase::Joining, None, commitments);
     assert_eq!(member.record().commitments(), commitments);
-    assert!(hex(member.record().bytes()).ends_with("fbff7f000000000100"));
+    assert!(hex(member.record().bytes()).ends_with("fbffff000000000100"));
 }
 
 #[test]
@@ -179,7 +183,7 @@ fn the_lease_and_the_stage_of_a_shutdown_follow_the_commitments_of_0_1_5() {
         commitments.stop_stage = stage;
         member.announce(now, Phase::Ready, None, commitments);
         assert_eq!(member.record().commitments(), commitments);
-        assert!(hex(member.record().bytes()).ends_with(&format!("fbff7f000000000001fbd007{bytes}")));
+        assert!(hex(member.record().bytes()).ends_with(&format!("fbffff000000000001fbd007{bytes}")));
     }
 }
 

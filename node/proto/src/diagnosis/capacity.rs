@@ -16,7 +16,7 @@ impl Survey {
             "the values do not fit into one member less: {} would be up to {percent:.0} % full",
             names(&members)
         );
-        let advice = "add a member, or raise --max-entries and --max-memory. Otherwise new values are refused while a member is away";
+        let advice = "add a member, or raise --memory, or --max-entries and --max-memory. Otherwise new values are refused while a member is away";
         Some(problem(Severity::Warning, kinds::NO_RESERVE, &members, text, advice))
     }
 

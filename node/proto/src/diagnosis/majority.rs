@@ -145,7 +145,7 @@ impl Survey {
                     "all values would get as many copies as any has ({copies}), which does not fit at {}",
                     names(&full)
                 ),
-                "raise --max-memory and --max-entries there, add members, or let all maps keep fewer copies",
+                "raise --memory, or --max-memory and --max-entries, there, add members, or let all maps keep fewer copies",
             )
         } else {
             (

@@ -16,7 +16,7 @@ impl Survey {
             memory.peak_bytes.div_ceil(1 << 20),
             memory.limit_bytes >> 20,
         );
-        let advice = "lower --max-memory and --max-entries, or raise the memory limit of the container or unit, and restart the node";
+        let advice = "lower --memory, or --max-memory and --max-entries, or raise the memory limit of the container or unit, and restart the node";
         Some(problem(Severity::Warning, kinds::MEMORY_LIMIT, &members, text, advice))
     }
 }

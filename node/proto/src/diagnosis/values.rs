@@ -2,6 +2,7 @@
 
 use super::{NEARLY_FULL, Problem, Severity, Survey, duration, kinds, names, problem};
 use crate::report::{DataCounts, Report, SavingReport};
+use crate::reserve::fill;
 
 impl Survey {
     pub(super) fn data(&self) -> impl Iterator<Item = &DataCounts> {
@@ -92,12 +93,15 @@ impl Survey {
     }
 
     pub(super) fn full_stores(&self) -> Vec<Problem> {
-        let found = self.basics().filter_map(|(name, report)| {
-            let data = report.data.as_ref().filter(|data| !data.evicts)?;
-            let part = |held: usize, most: usize| if most == 0 { 0.0 } else { held as f64 / most as f64 };
-            let full = part(data.entries, data.entries_max).max(part(data.bytes, data.bytes_max));
+        let found = self.reports().filter_map(|(name, report)| {
+            let data = report.basics.as_ref()?.data.as_ref().filter(|data| !data.evicts)?;
+            let budget_percent = report.memory_use.and_then(|memory| memory.fill_percent);
+            let full = fill(data).max(f64::from(budget_percent.unwrap_or(0)) / 100.0);
             let text = format!("the store of {name} is {:.0} % full", full * 100.0);
-            let advice = "add members, or raise --max-entries and --max-memory; a full store refuses new values";
+            let advice = match budget_percent {
+                Some(_) => "add members, or raise --memory, and --max-entries and --max-memory if you have set them; a full store refuses new values",
+                None => "add members, or raise --max-entries and --max-memory; a full store refuses new values",
+            };
             (full >= NEARLY_FULL).then(|| problem(Severity::Warning, kinds::STORE_FULL, [name], text, advice))
         });
         found.collect()

@@ -3,15 +3,13 @@
 //! Blocking libraries send a whole pipeline before they read. So the node reads on while it cannot write, and keeps the commands for later.
 
 use std::io;
-use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::{BufMut, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::{sleep, timeout};
 
+use super::buffers::Share;
 use super::stream::WRITE_TIMEOUT;
 
 /// A client has stalled if it reads no answers for this long.
@@ -28,7 +26,7 @@ const READ_BYTES: usize = 256 << 10;
 
 /// The last answer of a client whose waiting commands were dropped.
 pub(super) const OVERFLOWED: &str = "the rest of the pipeline has not run: read the answers earlier, because a node keeps at most \
-     128 MiB for a client that does not read, and 512 MiB for all of them";
+     128 MiB for a client that does not read, and 512 MiB or a tenth of --memory for all of them";
 
 /// How sending has ended.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
@@ -42,37 +40,7 @@ pub(super) enum Sent {
     Failed,
 }
 
-/// One client's share of the memory for stalled clients.
-pub(super) struct Backlog {
-    node_bytes: Arc<AtomicUsize>,
-    bytes: usize,
-}
-
-impl Drop for Backlog {
-    fn drop(&mut self) {
-        self.resize(0);
-    }
-}
-
-impl Backlog {
-    /// `node_bytes` is the sum of all backlogs.
-    pub(super) fn new(node_bytes: Arc<AtomicUsize>) -> Self {
-        Self { node_bytes, bytes: 0 }
-    }
-
-    /// Returns false, and changes nothing, if the node has no room for `bytes`.
-    pub(super) fn resize(&mut self, bytes: usize) -> bool {
-        if bytes == self.bytes {
-            return true;
-        }
-        let resized = |sum: usize| Some(sum - self.bytes + bytes).filter(|new| *new <= NODE_BYTES_MAX.max(sum));
-        let fits = self.node_bytes.fetch_update(Relaxed, Relaxed, resized).is_ok();
-        if fits {
-            self.bytes = bytes;
-        }
-        fits
-    }
-
+impl Share {
     /// Sends all of `output`. Appends to `input` what the client sends while it has stalled.
     pub(super) async fn send(
         &mut self,
@@ -82,11 +50,14 @@ impl Backlog {
     ) -> Sent {
         let (mut reader, mut writer) = tokio::io::split(stream);
         let output_bytes = output.len();
+        if !self.admit_reply(output_bytes + input.len()) {
+            return Sent::NoRoom;
+        }
         let mut sent = Sent::All;
         loop {
             let stall = async {
                 sleep(STALLED_AFTER).await;
-                if !self.resize(output_bytes + input.len()) {
+                if !self.resize(output_bytes + input.len(), NODE_BYTES_MAX) {
                     // Other clients may have taken the room, and this one may only pause.
                     sleep(FULL_TIMEOUT).await;
                     return Sent::NoRoom;
@@ -94,7 +65,7 @@ impl Backlog {
                 if sent == Sent::All && self.read_ahead(&mut reader, input, output_bytes).await {
                     sleep(FULL_TIMEOUT).await;
                     *input = BytesMut::new();
-                    self.resize(output_bytes);
+                    self.set(output_bytes);
                     sent = Sent::Overflowed;
                 }
                 if sent == Sent::Overflowed {
@@ -124,7 +95,7 @@ impl Backlog {
     ) -> bool {
         loop {
             let bytes = output_bytes + input.len() + READ_BYTES;
-            if bytes > CLIENT_BYTES_MAX || !self.resize(bytes) {
+            if bytes > CLIENT_BYTES_MAX || !self.resize(bytes, NODE_BYTES_MAX) {
                 return true;
             }
             input.reserve(READ_BYTES);
@@ -162,10 +133,12 @@ async fn discard(reader: &mut (impl AsyncRead + Unpin)) {
 // They need the paused clock of tokio.
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use super::*;
 
     /// Sends 2 MiB to a client that first sends `mebibytes`. Returns how that has ended, and how many bytes were kept.
-    async fn answer_after(mebibytes: usize, backlog: &mut Backlog) -> (Sent, usize) {
+    async fn answer_after(mebibytes: usize, backlog: &mut Share) -> (Sent, usize) {
         let (server, mut client) = tokio::io::duplex(1 << 20);
         let output = vec![0; 2 << 20];
         let client = async {
@@ -181,7 +154,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_client_that_sends_before_it_reads_gets_its_answers_or_learns_that_it_has_sent_too_much() {
-        let mut backlog = Backlog::new(Arc::default());
+        let mut backlog = Share::new(Arc::default());
         let (sent, kept) = answer_after(10, &mut backlog).await;
         assert!(sent == Sent::All && kept >= 9 << 20);
         assert_eq!(answer_after(140, &mut backlog).await, (Sent::Overflowed, 0));
@@ -189,10 +162,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn stalled_clients_share_one_limit() {
-        let node_bytes = Arc::default();
-        let mut others = Backlog::new(Arc::clone(&node_bytes));
-        let mut backlog = Backlog::new(node_bytes);
-        assert!(others.resize(NODE_BYTES_MAX));
+        let buffers = Arc::default();
+        let mut others = Share::new(Arc::clone(&buffers));
+        let mut backlog = Share::new(buffers);
+        assert!(others.resize(NODE_BYTES_MAX, NODE_BYTES_MAX));
         assert_eq!(answer_after(10, &mut backlog).await.0, Sent::NoRoom);
         drop(others);
         assert_eq!(answer_after(10, &mut backlog).await.0, Sent::All);

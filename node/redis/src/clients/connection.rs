@@ -13,7 +13,8 @@ use tokio::task::coop::consume_budget;
 use tokio::task::yield_now;
 use tokio::time::Instant;
 
-use super::backlog::{self, Backlog, Sent};
+use super::backlog::{self, Sent};
+use super::buffers::{self, Received, Share};
 use super::list::Stage;
 use super::pacing::{self, SHORT_WEIGHT_MAX};
 use super::session::{Event, Session};
@@ -58,7 +59,7 @@ struct Connection<'a, S> {
     /// Why the input after `commands` cannot be parsed.
     malformed: Option<Malformed>,
     output: Vec<u8>,
-    backlog: Backlog,
+    share: Share,
     /// Stays set after `RESET`, whose answer may follow long ones.
     has_logged_in: bool,
 }
@@ -67,7 +68,7 @@ struct Connection<'a, S> {
 pub(super) async fn serve(stream: impl Stream, session: &mut Session) {
     let mut connection = Connection {
         stream,
-        backlog: session.new_backlog(),
+        share: session.share_buffers(),
         session,
         parser: Parser::default(),
         input: BytesMut::new(),
@@ -104,8 +105,10 @@ impl<S: Stream> Connection<'_, S> {
                 Sent::NoRoom | Sent::Failed => return,
             }
             let has_more = self.has_commands() || has_run && !self.input.is_empty();
-            if !has_more && !self.wait_for_input(stage).await {
-                return;
+            match if has_more { Received::More } else { self.wait_for_input(stage).await } {
+                Received::More => {}
+                Received::NoRoom => return Box::pin(self.refuse_command()).await,
+                Received::End => return,
             }
         }
     }
@@ -145,6 +148,9 @@ impl<S: Stream> Connection<'_, S> {
             self.take_further_scripts();
         }
         let has_commands = !self.commands.is_empty();
+        if has_commands {
+            self.share.end_turn();
+        }
         if let [command] = &*self.commands
             && let Some(reply) = self.session.run_single(command).await
         {
@@ -203,7 +209,7 @@ impl<S: Stream> Connection<'_, S> {
         } else if self.has_logged_in {
             tokio::select! {
                 biased;
-                sent = Box::pin(self.backlog.send(&mut self.stream, rest, &mut self.input)) => sent,
+                sent = Box::pin(self.share.send(&mut self.stream, rest, &mut self.input)) => sent,
                 () = self.session.killed() => Sent::Failed,
             }
         } else {
@@ -231,27 +237,44 @@ impl<S: Stream> Connection<'_, S> {
         end(&mut self.stream).await;
     }
 
-    /// Waits for input or an event. Returns whether the connection continues.
-    async fn wait_for_input(&mut self, stage: Stage) -> bool {
-        if self.input_peak > KEPT_INPUT_BYTES_MAX && self.input.len() <= BUFFER_BYTES {
+    /// Drops the command that is arriving, and ends the connection.
+    async fn refuse_command(&mut self) {
+        self.parser = Parser::default();
+        self.input = BytesMut::new();
+        self.share.set(0);
+        self.share.end_turn();
+        Reply::Error(buffers::NO_ROOM.into()).write(false, &mut self.output);
+        self.finish(true).await;
+    }
+
+    /// Waits for input or an event.
+    async fn wait_for_input(&mut self, stage: Stage) -> Received {
+        let is_long = self.parser.announced_bytes() > KEPT_INPUT_BYTES_MAX;
+        if !is_long && self.input_peak > KEPT_INPUT_BYTES_MAX && self.input.len() <= BUFFER_BYTES {
             self.input = BytesMut::from(&self.input[..]);
             self.input_peak = 0;
         }
-        self.backlog.resize(0);
-        self.input.reserve(BUFFER_BYTES);
+        let read = async {
+            if is_long {
+                return Box::pin(self.share.read(&mut self.stream, &mut self.input, self.parser.parsed_bytes())).await;
+            }
+            self.share.set(0);
+            self.input.reserve(BUFFER_BYTES);
+            Received::of(self.stream.read_buf(&mut self.input).await)
+        };
         let login_deadline = self.session.login_deadline();
         // Not biased: a client that keeps sending must still get its pub/sub messages, and the reverse.
         tokio::select! {
-            read = self.stream.read_buf(&mut self.input) => matches!(read, Ok(1..)),
+            received = read => received,
             event = self.session.next_event(stage) => match event {
                 Event::Message(message) => {
                     message.write(self.session.is_resp3(), &mut self.output);
-                    true
+                    Received::More
                 }
-                Event::Stage => true,
-                Event::End => false,
+                Event::Stage => Received::More,
+                Event::End => Received::End,
             },
-            () = wait_until(login_deadline) => false,
+            () = wait_until(login_deadline) => Received::End,
         }
     }
 }

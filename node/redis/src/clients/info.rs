@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use swimring_membership::ordered::OrderedMap;
+use swimring_proto::member_report::MemoryUse;
 use swimring_proto::report::SavingReport;
 use swimring_values::replica::stored::entries::Eviction;
 use swimring_values::store::{Store, StoredData};
@@ -27,7 +28,7 @@ pub(super) struct NodeInfo<'a> {
     pub(super) total_clients: u64,
     pub(super) uptime: Duration,
     pub(super) port: &'a str,
-    pub(super) resident_bytes: Option<u64>,
+    pub(super) memory: MemoryUse,
     pub(super) data: StoreInfo,
     /// How many scripts this node knows.
     pub(super) scripts: usize,
@@ -81,7 +82,7 @@ pub(super) fn info(sections: &[String], about: &NodeInfo<'_>) -> Reply {
     let days = seconds / 86_400;
     let used = human_bytes(bytes);
     let most = human_bytes(bytes_max);
-    let resident = about.resident_bytes.map(resident_lines).unwrap_or_default();
+    let uses = memory_lines(&about.memory);
     let all: [(&str, String); 9] = [
         (
             "Server",
@@ -98,7 +99,7 @@ pub(super) fn info(sections: &[String], about: &NodeInfo<'_>) -> Reply {
         (
             "Memory",
             format!(
-                "used_memory:{bytes}\nused_memory_human:{used}\n{resident}\
+                "used_memory:{bytes}\nused_memory_human:{used}\n{uses}\
                  used_memory_peak:{bytes}\nused_memory_peak_human:{used}\n\
                  maxmemory:{bytes_max}\nmaxmemory_human:{most}\nmaxmemory_policy:{policy}\nnumber_of_cached_scripts:{}\n",
                 about.scripts
@@ -128,8 +129,13 @@ pub(super) fn is_wanted(sections: &[String], name: &str) -> bool {
     sections.is_empty() || sections.iter().any(|section| names_all(section) || section.eq_ignore_ascii_case(name))
 }
 
-fn resident_lines(bytes: u64) -> String {
-    format!("used_memory_rss:{bytes}\nused_memory_rss_human:{}\n", human_bytes(bytes as usize))
+fn memory_lines(memory: &MemoryUse) -> String {
+    let resident = memory
+        .resident
+        .map(|bytes| format!("used_memory_rss:{bytes}\nused_memory_rss_human:{}\n", human_bytes(bytes as usize)));
+    let budget = memory.budget.map(|bytes| format!("mem_budget:{bytes}\n"));
+    let parts = memory.parts().map(|(name, bytes)| format!("mem_{name}:{bytes}\n"));
+    resident.into_iter().chain(budget).chain(parts).collect()
 }
 
 fn keyspace_lines(keyspace: &Keyspace) -> String {

@@ -13,6 +13,7 @@ use swimring_values::store::{Copied, Store};
 
 use self::batches::{OwnerBatch, Part, group_by_owner};
 use self::releasing::Answered;
+pub(crate) use self::releasing::Releases;
 use super::calling::{Failure, FailureKind, is_lost, may_have_run, result};
 use super::list::Client;
 use super::pacing::{self, SHORT_WEIGHT_MAX};
@@ -20,9 +21,9 @@ use super::repeating::{self, Repetition, TakenId};
 use super::sharing::{self, Route};
 use crate::commands::blocking::streams_as_map;
 use crate::commands::reply::Reply;
-use crate::commands::run::{VERSION, is_internal};
+use crate::commands::run::{MEMORY, VERSION, is_internal};
 use crate::commands::split::{self, Command, Join, split};
-use crate::commands::table::{self, Definition, READ_VERSION, count_keys};
+use crate::commands::table::{self, Definition, READ_MEMORY, READ_VERSION, count_keys};
 use crate::commands::tag;
 use crate::node::Redis;
 use crate::service::{Ticket, run_now};
@@ -89,6 +90,17 @@ impl Keyed {
     /// The command for the version of a key.
     pub(super) fn version_of(key: &Bytes) -> Self {
         Self::new(&READ_VERSION, vec![Bytes::from_static(VERSION.as_bytes()), key.clone()])
+    }
+
+    /// The command for the memory of a key.
+    pub(super) fn memory_of(key: &Bytes) -> Self {
+        Self::new(&READ_MEMORY, vec![Bytes::from_static(MEMORY.as_bytes()), key.clone()])
+    }
+
+    /// A command on several keys with one tag, which their owner runs as it is.
+    pub(super) fn undivided(definition: &'static Definition, command: Command) -> Self {
+        let parts = SmallVec::from_buf([split::undivided(&definition.spec, command)]);
+        Self { definition, join: Join::Only, parts, step: None }
     }
 
     pub(super) fn in_program(definition: &'static Definition, command: Command, step: Step) -> Self {

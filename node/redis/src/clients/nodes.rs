@@ -188,7 +188,7 @@ pub(super) async fn keyspace(redis: &Redis) -> Keyspace {
     let count = async {
         let own = async {
             let Some(store) = redis.store() else { return Keyspace::default() };
-            redis.common.own_keys.or_count(keyspace::count_own(store)).await
+            keyspace::count_own(store).await
         };
         let question = Bytes::new();
         let (mut sum, answers) = tokio::join!(own, ask_in_time(redis, keyspace::SERVICE, &question));

@@ -2,20 +2,22 @@
 
 use bytes::Bytes;
 use std::sync::Arc;
+use swimring_proto::member_report::MemoryUse;
+use swimring_values::store::Store;
 use tokio::time::Instant;
 
 use self::routing::{Routed, Sequence};
 use self::transactions::{Transaction, Watched};
-use super::backlog::Backlog;
+use super::buffers::Share;
 use super::calling::not_joined;
 use super::keyed::{self, Keyed, Origin};
 use super::list::{Client, ClientState, Library, Stage};
 use super::pubsub::{self, Subscriptions};
-use super::{CLIENTS_MAX, LOGIN_TIMEOUT, MOVE_SECONDS, Shared, info, nodes, pacing, renames, scripts};
+use super::{CLIENTS_MAX, LOGIN_TIMEOUT, MOVE_SECONDS, Shared, info, nodes, pacing, renames, scripts, sets};
 use crate::commands::blocking::Blocking;
 use crate::commands::parser::HTTP;
 use crate::commands::reply::Reply;
-use crate::commands::run::{CommandResult, wrong_number};
+use crate::commands::run::{CommandResult, integer, syntax_error, wrong_number};
 use crate::commands::split::Command;
 use crate::commands::table::{self, Definition, Family, Keys, Spec, count_keys};
 use crate::commands::{check_key, cross_slot, database_of, tag};
@@ -119,8 +121,8 @@ impl Session {
         (!self.is_authenticated).then(|| self.since + LOGIN_TIMEOUT)
     }
 
-    pub(super) fn new_backlog(&self) -> Backlog {
-        Backlog::new(Arc::clone(&self.shared.backlog_bytes))
+    pub(super) fn share_buffers(&self) -> Share {
+        Share::new(Arc::clone(&self.shared.buffers))
     }
 
     /// Logs why the node closes the connection, once in a while for each machine.
@@ -302,6 +304,7 @@ impl Session {
             return self.queue(command);
         }
         let ran = match spec.keys {
+            Keys::Each if sets::are_apart(spec, &command) => sets::run(self.origin(), spec.name, command).await,
             _ if is_keyed(spec, &command) => Ok(self.run_alone(Keyed::new(definition, command)).await),
             Keys::Nodes => Ok(nodes::run(redis, spec.name, database, &command).await),
             Keys::Script if definition.family == Family::Blocking => {
@@ -453,6 +456,7 @@ impl Session {
             "CONFIG" => Ok(info::config(&arguments[1..], &self.data())),
             "CLUSTER" => Err(Reply::error("This instance has cluster support disabled")),
             "INFO" => Ok(self.info(&words).await),
+            "MEMORY" => self.memory(&words, arguments).await,
             "TIME" => {
                 let now = self.shared.redis.calls().clock.time_of_day();
                 let seconds = Reply::text(now.as_secs().to_string());
@@ -461,6 +465,22 @@ impl Session {
             }
             _ => Err(no_handler(name)),
         }
+    }
+
+    /// Takes `SAMPLES` and ignores it, because the owner knows the size of a collection.
+    async fn memory(&self, words: &[String], arguments: &[Bytes]) -> CommandResult {
+        match Vec::from_iter(words.iter().map(String::as_str))[..] {
+            ["USAGE"] => return Err(wrong_number("memory|usage")),
+            ["USAGE", _] => {}
+            ["USAGE", _, "SAMPLES", _] if integer(&arguments[3])? >= 0 => {}
+            ["USAGE", ..] => return Err(syntax_error()),
+            _ => return Err(unknown_subcommand("MEMORY", &words[0])),
+        }
+        check_key(&arguments[1])?;
+        if let Some(store) = self.shared.redis.store() {
+            table::READ_MEMORY.check_release(common_commands(store))?;
+        }
+        Ok(self.run_alone(Keyed::memory_of(&arguments[1])).await)
     }
 
     fn ping(&self, arguments: &[Bytes]) -> CommandResult {
@@ -481,12 +501,14 @@ impl Session {
         let redis = &self.shared.redis;
         let keyspace =
             if info::is_wanted(sections, "Keyspace") { nodes::keyspace(redis).await } else { Keyspace::default() };
+        let without_store =
+            || MemoryUse { resident: redis.calls().clock.system().resident_memory(), ..MemoryUse::default() };
         let about = info::NodeInfo {
             connected_clients: CLIENTS_MAX - self.shared.permits.available_permits(),
             total_clients: self.shared.clients.so_far(),
             uptime: redis.host().uptime(),
             port: self.client.port(),
-            resident_bytes: redis.calls().clock.system().resident_memory(),
+            memory: redis.store().map_or_else(without_store, Store::memory_use),
             data: self.data(),
             scripts: redis.common.scripts.count(),
             statistics: &redis.common.statistics,

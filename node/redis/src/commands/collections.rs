@@ -5,7 +5,7 @@ use std::ops::Range;
 use swimring_membership::codec::Slice;
 use swimring_values::replica::Basis;
 use swimring_values::replica::stored::collection::{
-    Collection, Edit, Element, Kind, count_elements, encode_edits, growth,
+    Collection, Edit, Element, Kind, count_elements, encode_edits, growth, is_large,
 };
 use swimring_values::replica::stored::entries::Entry;
 
@@ -27,7 +27,9 @@ impl<W> Database<'_, W> {
             return Err(wrong_kind());
         }
         self.work(value.len());
-        self.work_through(count_elements(value));
+        if is_large(value) {
+            self.work_through(count_elements(value));
+        }
         let opened = self.store.open(self.place, &inline_key(self.number, key));
         opened.ok_or_else(|| Reply::error("a later release has written this value"))
     }

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use swimring_membership::Instant;
-use swimring_values::replica::stored::collection::Kind;
-use swimring_values::replica::stored::entries::Entry;
+use swimring_values::replica::Basis;
+use swimring_values::replica::stored::collection::{Kind, is_large};
 
 use super::inline_key;
 use super::reply::Reply;
@@ -152,19 +152,24 @@ impl<W> Database<'_, W> {
         }
     }
 
-    /// Stores the value of a key again, with another time of expiry.
+    /// Gives a key another time of expiry.
     pub(super) fn expire_at(&mut self, key: &[u8], expires: Option<Instant>) -> Result<(), Reply> {
         let is_stream = self.entry(key).is_some_and(|entry| Kind::of(entry.content().value()) == Some(Kind::Stream));
         if is_stream && !self.store.has_queues() {
             return Err(Reply::error("a stream cannot change until all nodes of the cluster are upgraded"));
         }
-        if self.entry(key).and_then(Entry::collection).is_some() {
-            let stored = inline_key(self.number, key);
+        let stored = inline_key(self.number, key);
+        if self.entry(key).is_some_and(|entry| is_large(entry.content().value())) {
+            self.store.open(self.place, &stored);
+        }
+        let Some(entry) = self.entry(key) else { return Ok(()) };
+        if entry.collection().is_some() {
             return self.store.edit(self.now, self.place, &stored, &[], self.terms(expires)).map_err(|_| full());
         }
-        let held = self.entry(key).and_then(|entry| entry.content().value().split_first());
-        let Some((kind, value)) = held.map(|(kind, value)| (*kind, value.to_vec())) else { return Ok(()) };
-        self.put(key, kind, &value, expires)
+        // The clone of a long value shares its memory, and replicas get an empty patch.
+        let content = entry.content().clone();
+        let written = self.store.write(self.now, self.place, content, self.terms(expires), Basis::EarlierValue);
+        written.map(drop).map_err(|_| full())
     }
 }
 

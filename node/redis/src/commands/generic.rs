@@ -4,7 +4,7 @@ use swimring_values::replica::Basis;
 
 use super::expiry::TimeFormat;
 use super::reply::Reply;
-use super::run::{CommandResult, Database, KeyCommand, VERSION, kind_of, syntax_error};
+use super::run::{CommandResult, Database, KeyCommand, MEMORY, VERSION, kind_of, syntax_error};
 
 /// What `TTL` answers if the key does not exist, and if it never expires.
 const NO_KEY: i64 = -2;
@@ -16,6 +16,7 @@ pub(super) fn dispatch<W>(database: &mut Database<'_, W>, command: KeyCommand<'_
         ("DEL" | "UNLINK", []) => Ok(Reply::Integer(database.delete(key, basis).into())),
         ("EXISTS" | "TOUCH", []) => Ok(Reply::Integer(database.entry(key).is_some().into())),
         (VERSION, []) => Ok(Reply::Integer(database.version(key) as i64)),
+        (MEMORY, []) => Ok(database.entry(key).map_or(Reply::Null, |entry| Reply::Integer(entry.memory() as i64))),
         ("TYPE", []) => Ok(Reply::Status(database.entry(key).map_or("none", kind_of).into())),
         ("PERSIST", []) => persist(database, key),
         ("TTL", []) => Ok(time_to_live(database, key, 1_000)),

@@ -65,6 +65,16 @@ impl Parser {
         self.left > 0
     }
 
+    /// The memory of the arguments that it has taken from the input.
+    pub(crate) fn parsed_bytes(&self) -> usize {
+        if self.is_within_command() { self.bytes + self.arguments.capacity() * size_of::<Bytes>() } else { 0 }
+    }
+
+    /// At least how much memory the command that has arrived in part will take.
+    pub(crate) fn announced_bytes(&self) -> usize {
+        self.parsed_bytes() + self.length.unwrap_or(0)
+    }
+
     /// The next command, if all of it has arrived. It has at least one argument.
     ///
     /// # Errors

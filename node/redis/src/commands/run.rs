@@ -19,7 +19,10 @@ pub(super) const STRING: u8 = 0;
 /// The command for the version of a key. Only nodes send it, for `WATCH`.
 pub const VERSION: &str = "SWIMRING.VERSION";
 
-/// Whether only nodes send a command: for `WATCH`, or as a step of a rename. It does not wait for a reserved key, and neither do the
+/// The command for the memory of a key. Only nodes send it, for `MEMORY USAGE`.
+pub(crate) const MEMORY: &str = "SWIMRING.MEMORY";
+
+/// Whether only nodes send a command: for `WATCH` or `MEMORY`, or as a step of a rename. It does not wait for a reserved key, and neither do the
 /// commands that run together with it.
 pub(crate) fn is_internal(name: &[u8]) -> bool {
     name.starts_with(b"SWIMRING.")

@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use swimring_membership::Rng;
 use swimring_membership::codec::Slice;
-use swimring_values::replica::stored::collection::{Edit, Kind, encode_edits};
+use swimring_membership::ordered::sort_by_key;
+use swimring_values::replica::stored::collection::{Collection, Edit, Element, Kind, encode_edits};
 
 use super::collections::{count, how_many, name_of};
 use super::reply::Reply;
@@ -19,6 +20,7 @@ pub(super) fn dispatch<W>(database: &mut Database<'_, W>, command: KeyCommand<'_
     match (name, arguments) {
         ("SREM", members) => return database.remove_names(key, Kind::Set, members),
         ("SSCAN", _) => return database.scan(key, Kind::Set, arguments, |member| [name_of(member)]),
+        ("SINTER" | "SDIFF", others) => return probe(database, name, key, others),
         // Redis looks at these arguments before the key.
         ("SPOP" | "SRANDMEMBER", [_, _, ..]) => return Err(syntax_error()),
         ("SPOP", [most]) => _ = how_many(most)?,
@@ -68,6 +70,25 @@ pub(super) fn dispatch<W>(database: &mut Database<'_, W>, command: KeyCommand<'_
         }
         _ => return Err(syntax_error()),
     })
+}
+
+/// Runs `SINTER` or `SDIFF`. It looks up the members of the smallest or the first set in the others.
+fn probe<W>(database: &mut Database<'_, W>, name: &str, first: &[u8], others: &[&[u8]]) -> CommandResult {
+    let is_intersection = name == "SINTER";
+    let mut sets = Vec::new();
+    for key in [first].iter().chain(others) {
+        sets.push(database.collection(key, Kind::Set)?);
+    }
+    if is_intersection {
+        sort_by_key(&mut sets, Collection::len);
+    }
+    let mut members = Vec::from_iter(sets[0].all().map(Element::name));
+    for other in &sets[1..] {
+        database.work_through(members.len());
+        members.retain(|member| other.get(member).is_some() == is_intersection);
+    }
+    members.sort_unstable();
+    Ok(Reply::Set(members.into_iter().map(Reply::text).collect()))
 }
 
 /// Up to `most` different positions below `length`, each as likely as any other: Floyd's algorithm.

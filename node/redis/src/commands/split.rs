@@ -40,12 +40,20 @@ pub fn split(spec: &'static Spec, command: Command) -> (Join, Vec<Command>) {
             let part = |pair: &[Bytes]| vec![Bytes::from_static(b"SET"), pair[0].clone(), pair[1].clone()];
             (Join::Ok, command[1..].chunks_exact(2).map(part).collect())
         }
-        Keys::One if spec.has_two_keys() => {
-            let name = std::iter::once(Bytes::from_static(spec.name.as_bytes()));
-            (Join::Only, vec![name.chain(command.into_iter().skip(1)).collect()])
-        }
+        Keys::One if spec.has_two_keys() => (Join::Only, vec![undivided(spec, command)]),
         _ => (Join::Only, vec![command]),
     }
+}
+
+/// A command on several keys, with the name in upper case, by which their owner knows how many there are.
+pub(crate) fn undivided(spec: &'static Spec, mut command: Command) -> Command {
+    command[0] = Bytes::from_static(spec.name.as_bytes());
+    command
+}
+
+/// Whether the command only has to look up the members of one set in the others.
+pub(crate) fn probes_sets(name: &str) -> bool {
+    matches!(name, "SINTER" | "SDIFF")
 }
 
 impl Join {
@@ -87,7 +95,7 @@ pub(crate) fn after_first_parts(answer: Reply) -> Reply {
 
 /// The answer to a command, from those to the parts that [`split`] has made.
 pub(crate) fn answer(spec: &Spec, join: Join, answers: Vec<Reply>) -> Reply {
-    if !is_on_sets(spec.name) {
+    if !is_on_sets(spec.name) || join == Join::Only {
         let has_changed_keys = !spec.is_read && answers.iter().any(|reply| !matches!(reply, Reply::Error(_)));
         let answer = join.join(answers);
         return if has_changed_keys { after_first_parts(answer) } else { answer };

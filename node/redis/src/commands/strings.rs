@@ -1,5 +1,7 @@
 //! Commands on strings, including those that hold a number and are stored as counters.
 
+use std::borrow::Cow;
+
 use swimring_membership::Instant;
 use swimring_values::replica::Basis;
 use swimring_values::replica::stored::counter::{COUNTER, Counter};
@@ -35,10 +37,12 @@ pub(super) fn dispatch<W>(database: &mut Database<'_, W>, command: KeyCommand<'_
             Ok(Reply::ok())
         }
         ("APPEND", [more]) => database.append(key, more),
-        ("STRLEN", []) => Ok(Reply::Integer(database.string(key)?.unwrap_or_default().len() as i64)),
+        ("STRLEN", []) => Ok(Reply::Integer(database.borrowed_string(key)?.unwrap_or_default().len() as i64)),
         ("GETRANGE" | "SUBSTR", [first, last]) => {
-            let value = database.string(key)?.unwrap_or_default();
-            Ok(Reply::text(range(&value, integer(first)?, integer(last)?)))
+            let value = database.borrowed_string(key)?.unwrap_or_default();
+            let part = range(&value, integer(first)?, integer(last)?);
+            database.work(part.len());
+            Ok(Reply::text(part))
         }
         ("BITFIELD" | "BITFIELD_RO", _) => bit_fields::run(database, command),
         ("INCR", []) => database.add(key, 1),
@@ -88,13 +92,17 @@ impl<'a> SetOptions<'a> {
 
 impl<W> Database<'_, W> {
     pub(super) fn string(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Reply> {
+        let string = self.borrowed_string(key)?;
+        self.work(string.as_deref().map_or(0, <[u8]>::len));
+        Ok(string.map(Cow::into_owned))
+    }
+
+    /// For commands that need only a part of a string.
+    pub(super) fn borrowed_string(&self, key: &[u8]) -> Result<Option<Cow<'_, [u8]>>, Reply> {
         match self.entry(key).map(|entry| entry.content().value()) {
             None => Ok(None),
-            Some([STRING, string @ ..]) => {
-                self.work(string.len());
-                Ok(Some(string.to_vec()))
-            }
-            Some(_) => Ok(Some(self.counter(key).ok_or_else(wrong_kind)?.value().to_string().into_bytes())),
+            Some([STRING, string @ ..]) => Ok(Some(string.into())),
+            Some(_) => Ok(Some(self.counter(key).ok_or_else(wrong_kind)?.value().to_string().into_bytes().into())),
         }
     }
 
@@ -166,8 +174,7 @@ impl<W> Database<'_, W> {
     }
 
     fn append(&mut self, key: &[u8], more: &[u8]) -> CommandResult {
-        let mut value = self.string(key)?.unwrap_or_default();
-        value.extend_from_slice(more);
+        let value = [&self.borrowed_string(key)?.unwrap_or_default(), more].concat();
         self.put(key, STRING, &value, self.expires(key))?;
         Ok(Reply::Integer(value.len() as i64))
     }

@@ -2,7 +2,7 @@
 
 use super::renames::{DUMP, RESTORE};
 use super::reply::Reply;
-use super::run::VERSION;
+use super::run::{MEMORY, VERSION};
 
 /// Which keys a command names, and so which node runs it.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
@@ -55,9 +55,13 @@ impl Spec {
     }
 }
 
-/// The number of keys that follow the name in a command for one owner. The name has to be in upper case if there are two.
+/// The number of keys that follow the name in a command for one owner. The name has to be in upper case if there are several.
 pub fn count_keys(name: &[u8]) -> usize {
-    if matches!(name, b"RENAME" | b"RENAMENX" | b"COPY" | b"LMOVE" | b"RPOPLPUSH") { 2 } else { 1 }
+    match name {
+        b"RENAME" | b"RENAMENX" | b"COPY" | b"LMOVE" | b"RPOPLPUSH" => 2,
+        b"SINTER" | b"SDIFF" => usize::MAX,
+        _ => 1,
+    }
 }
 
 /// The group of handlers that runs a command.
@@ -101,6 +105,8 @@ pub(crate) enum Since {
     Collections,
     /// 0.1.5.
     Queues,
+    /// 0.1.6.
+    Patches,
 }
 
 impl Definition {
@@ -112,6 +118,10 @@ impl Definition {
         Self { since: Since::Queues, ..self }
     }
 
+    const fn since_patches(self) -> Self {
+        Self { since: Since::Patches, ..self }
+    }
+
     /// Refuses a command that needs more than all members have.
     pub(crate) fn check_release(&self, common: Since) -> Result<(), Reply> {
         if self.since <= common {
@@ -119,7 +129,7 @@ impl Definition {
         }
         Err(Reply::error(format_args!(
             "{} is not available until all nodes of the cluster are upgraded",
-            self.spec.name
+            self.spec.name.trim_start_matches("SWIMRING.")
         )))
     }
 }
@@ -132,7 +142,7 @@ const fn write(name: &'static str, arity: i8, keys: Keys, family: Family) -> Def
     Definition { spec: Spec { name, arity, keys, is_read: false }, family, since: Since::Always }
 }
 
-const COUNT: usize = 155;
+const COUNT: usize = 156;
 /// The length of [`COMMANDS`], which a release has frozen.
 const RELEASED_COUNT: usize = 131;
 
@@ -210,6 +220,7 @@ static TABLE: [Definition; COUNT] = [
     write("LREM", 4, Keys::One, Family::Lists).since_collections(),
     write("LSET", 4, Keys::One, Family::Lists).since_collections(),
     write("LTRIM", 4, Keys::One, Family::Lists),
+    read("MEMORY", -2, Keys::None, Family::Server).since_patches(),
     read("MGET", -2, Keys::Each, Family::Strings),
     write("MSET", -3, Keys::Pairs, Family::Strings),
     read("MULTI", 1, Keys::None, Family::Transactions),
@@ -298,9 +309,16 @@ static TABLE: [Definition; COUNT] = [
 /// Reads the version of a key, for `WATCH`.
 pub(crate) static READ_VERSION: Definition = read(VERSION, 2, Keys::One, Family::Generic);
 
+/// Reads the memory of a key, for `MEMORY USAGE`.
+pub(crate) static READ_MEMORY: Definition = read(MEMORY, 2, Keys::One, Family::Generic).since_patches();
+
 /// The commands that only nodes send.
-static INTERNAL: [Definition; 3] =
-    [READ_VERSION, read(DUMP, 2, Keys::One, Family::Renames), write(RESTORE, -4, Keys::One, Family::Renames)];
+static INTERNAL: [Definition; 4] = [
+    READ_VERSION,
+    READ_MEMORY,
+    read(DUMP, 2, Keys::One, Family::Renames),
+    write(RESTORE, -4, Keys::One, Family::Renames),
+];
 
 /// The commands of 0.1.4, sorted by name. [`find`] also knows the later ones.
 pub const COMMANDS: [Spec; RELEASED_COUNT] = {
@@ -308,7 +326,7 @@ pub const COMMANDS: [Spec; RELEASED_COUNT] = {
     let mut filled = 0;
     let mut at = 0;
     while at < COUNT {
-        if !matches!(TABLE[at].since, Since::Queues) {
+        if matches!(TABLE[at].since, Since::Always | Since::Collections) {
             specs[filled] = TABLE[at].spec;
             filled += 1;
         }
@@ -384,7 +402,7 @@ mod tests {
 
     #[test]
     fn only_owners_know_the_internal_commands() {
-        for name in [VERSION, DUMP, RESTORE] {
+        for name in [VERSION, MEMORY, DUMP, RESTORE] {
             assert!(definition(name.as_bytes()).is_none(), "{name}");
             assert!(definition_at_owner(name.as_bytes()).is_some(), "{name}");
         }

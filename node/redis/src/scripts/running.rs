@@ -218,7 +218,11 @@ impl<'a> Running<'a> {
     }
 
     fn call_on_keys(&mut self, spec: &'static Spec, command: Command) -> Result<Reply, Exceeded> {
-        let (join, parts) = split(spec, command);
+        let (join, parts) = if split::probes_sets(spec.name) {
+            (split::Join::Only, vec![split::undivided(spec, command)])
+        } else {
+            split(spec, command)
+        };
         let mut keys = parts.iter().flat_map(|part| part[1..].iter().take(count_keys(&part[0])));
         if let Err(error) = keys.try_for_each(|key| self.check_key(key)) {
             return Ok(self.refuse(error));

@@ -31,6 +31,12 @@ impl Ticket {
         Some(RecalledReplies(replies.unwrap_or_default().into_iter()))
     }
 
+    /// Whether its receipt has room, or replaces another one. A repetition has to run, so that no earlier attempt can.
+    pub(crate) fn fits(self, replica: &Replica, key_hash: KeyHash) -> bool {
+        let entries = replica.entries();
+        self.is_repeated || entries.has_room_for_receipts() || entries.find(key_hash, &self.id.key(key_hash)).is_some()
+    }
+
     /// A pop of an empty list needs no write, unless an earlier attempt could still take an element, or the new receipt
     /// frees the long reply of an earlier write.
     pub(crate) fn needs_receipt(self, replica: &Replica, key_hash: KeyHash, has_had_effects: bool) -> bool {

@@ -114,6 +114,9 @@ impl NodeOptions {
                 "0 for --max-memory or --max-entries does not mean unlimited: the node refuses all values".into(),
             );
         }
+        if self.weight > 0 && self.memory == Some(0) {
+            warnings.push("0 for --memory does not mean unlimited: the node refuses all values".into());
+        }
         if self.dev_cluster.is_some() && !self.dev {
             warnings.push("--dev-cluster has no effect without --dev".into());
         }

@@ -152,11 +152,16 @@ table! {
     /// Make each write durable: acknowledge it only once it is on the disks, so that crashes and power failures lose
     /// nothing; needs --save and --majority
     save_sync: bool = one(switch) { form: Switch, default: "false", scope: Store }
+    /// Persist each change as a whole value, so that 0.1.5 can read the data files. Set it before a rollback
+    save_whole: bool = one(switch) { form: Switch, default: "false", scope: Store }
+    /// Memory budget of this node, such as 4GiB. Writes stop or evict at about 80 % of it. By default, the memory limit
+    /// of its cgroup. In an application, it covers only the store, and has no default
+    memory: Option<usize> = optional(size) { value: "SIZE", scope: Store }
     /// Maximum size of the keys and values on this node, including replicas, such as 512MiB or 4GiB. The process needs
-    /// more memory than that. By default, 1GiB, or less to fit into the memory limit of its cgroup
+    /// more memory than that. By default, whatever fits into --memory, or without that 1GiB
     max_memory: Option<usize> = optional(size) { value: "SIZE", scope: Store }
-    /// Maximum number of values on this node, including replicas; by default, 1000000, or fewer to fit into the memory
-    /// limit of its cgroup
+    /// Maximum number of values on this node, including replicas; by default, whatever fits into --memory, or without
+    /// that 1000000
     max_entries: Option<usize> = optional(whole(0..=usize::MAX)) { value: "N", scope: Store }
     /// What a full node does with a new value, as in Redis: refuse it (`noeviction`, for sessions), or evict other
     /// values (for caches)

@@ -13,7 +13,7 @@ use swimring_forwarder::{AdmissionStats, Outcome, Remembered, Running, Unsent, W
 use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Roster, State, Stats};
 use swimring_proto::hello::{Class, Refusal};
-use swimring_proto::member_report::EffectReport;
+use swimring_proto::member_report::{EffectReport, MemoryUse};
 use swimring_proto::report::DataCounts;
 
 pub use self::table::*;
@@ -389,6 +389,21 @@ pub fn observe_write_time(directory: &'static str, time: Duration) {
 pub fn observe_rebalancing(moved_bytes: u64, failover_fill: f64) {
     counter!(REBALANCED_BYTES).absolute(moved_bytes);
     gauge!(FAILOVER_FILL).set(failover_fill);
+}
+
+/// Updates the gauges of the memory.
+#[doc(hidden)]
+pub fn observe_memory(memory: &MemoryUse) {
+    for (what, bytes) in memory.parts() {
+        gauge!(MEMORY_BYTES, "what" => what).set(bytes as f64);
+    }
+    if let Some(bytes) = memory.resident {
+        gauge!(RESIDENT_BYTES).set(bytes as f64);
+    }
+    if let Some((bytes, percent)) = memory.budget.zip(memory.fill_percent) {
+        gauge!(MEMORY_BUDGET).set(bytes as f64);
+        gauge!(MEMORY_FILL).set(f64::from(percent) / 100.0);
+    }
 }
 
 /// Updates the gauges of the key-value store.

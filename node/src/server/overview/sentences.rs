@@ -97,6 +97,7 @@ const DETAILS: &[(&str, &str)] = &[
     ("max_memory", "--max-memory is {}"),
     ("member", "The member is {}"),
     ("members", "Members: {}"),
+    ("memory", "--memory is {}"),
     ("node", "The other node is {}"),
     ("of_others", "Calls of other nodes: {}"),
     ("own", "Calls of this node: {}"),

@@ -27,6 +27,7 @@ impl Machines {
         let addresses = self.addresses.map(|address| address.to_string());
         let mut options = vec!["--majority", "--expect", "3", "--save", &saved, "--save-sync"];
         options.extend(["--preset", "lan", "--redis", "127.0.0.1:0", "--listen", &addresses[number]]);
+        options.extend(release.options);
         options.extend(addresses.iter().flat_map(|seed| ["--seed", seed]));
         self.testbed.start_program(&release.program, name, &[], &options)
     }

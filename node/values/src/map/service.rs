@@ -13,10 +13,11 @@ use super::stored::{StoredKeys, found};
 use super::wire::{Action, CopyPolicy, EffectStep, Failure, InGap, MAP_NAME_BYTES_MAX, Operation, Reply, SERVICE};
 use super::{Encoding, MapError};
 use crate::encode;
+use crate::replica::Basis;
 use crate::replica::stored::alarm;
+use crate::replica::stored::budget::Level;
 use crate::replica::stored::entity::NO_NOTES;
 use crate::replica::stored::entries;
-use crate::replica::{Basis, Reserve};
 use crate::store::{Copied, Mode, Replica, Retry, Step, Store, content_with_head};
 
 /// How many locks the keys share. A method delays the operations of other keys that have the same one.
@@ -186,8 +187,9 @@ impl Owner {
         })?;
         change.stored = change.stored.map(|stored| stored.with_bytes(&bytes));
         if let Some(new) = change.overdue_timer(request.received) {
-            let run_timer =
-                |replica: &mut Replica, now| store(replica, now, keys, new, Basis::EarlierValue, Some(Reserve::Whole));
+            let run_timer = |replica: &mut Replica, now| {
+                store(replica, now, keys, new, Basis::EarlierValue, Some(Level::WholeReserve))
+            };
             let (written, _) = self.store.write(request, &keys.both, &versions, run_timer)?;
             if written.is_ok() {
                 return Err(Retry::Changed);
@@ -217,10 +219,10 @@ fn write(
     }
     let is_ringing = || replica.get(now, keys.key_hash, keys.of(Encoding::Named)).is_some_and(alarm::is_ringing);
     let reserve = match operation.action {
-        Action::Effect(EffectStep::Deliver(_)) => Some(Reserve::Half),
-        Action::Effect(_) | Action::RunTimer => Some(Reserve::Whole),
+        Action::Effect(EffectStep::Deliver(_)) => Some(Level::HalfReserve),
+        Action::Effect(_) | Action::RunTimer => Some(Level::WholeReserve),
         // An actor that cannot set its next alarm may never answer this one.
-        Action::Call(alarm::SET, ..) if is_ringing() => Some(Reserve::Whole),
+        Action::Call(alarm::SET, ..) if is_ringing() => Some(Level::WholeReserve),
         _ => None,
     };
     let basis = if new.is_attempt { Basis::Attempt } else { operation.action.basis() };
@@ -238,7 +240,7 @@ fn store(
     keys: &StoredKeys,
     new: Write,
     basis: Basis,
-    reserve: Option<Reserve>,
+    reserve: Option<Level>,
 ) -> Result<u64, entries::Full> {
     match (new.content, reserve) {
         (Some(content), Some(reserve)) => {

@@ -92,6 +92,7 @@ impl From<StoreView> for ClusterView {
             knows_lineage: false,
             has_transfers: false,
             has_queues: false,
+            has_patches: false,
         };
         let others = others.into_iter().map(|(process, joins)| (process.node, member(process, joins))).collect();
         Self {

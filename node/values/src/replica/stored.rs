@@ -26,6 +26,7 @@ use self::wakeups::Wakeups;
 pub(crate) mod agenda;
 pub mod alarm;
 pub(crate) mod arcs;
+pub(crate) mod budget;
 pub mod cells;
 pub(super) mod clock;
 #[doc(hidden)]
@@ -40,6 +41,7 @@ pub(crate) mod lineage;
 pub(crate) mod log;
 pub(crate) mod outbox;
 pub(crate) mod past;
+pub(crate) mod patch;
 pub(crate) mod positions;
 #[doc(hidden)]
 pub mod receipts;
@@ -114,7 +116,7 @@ pub(crate) struct VersionRef {
 #[derive(Debug)]
 pub(crate) struct Stored<W> {
     pub(super) config: StoreConfig,
-    pub(super) entries: Entries,
+    pub(crate) entries: Entries,
     /// `None` until the first view.
     pub(super) view: Option<Arc<ClusterView>>,
     /// The cells that this process serves, or served until now: it knows everything that was written there.
@@ -191,17 +193,22 @@ impl<W> Stored<W> {
         if self.view.as_deref().is_some_and(can_take) { held } else { 0 }
     }
 
-    /// Takes an entry of another store. An owner does so beyond all limits, or it would call the value absent. A cache may.
-    pub(super) fn take(&mut self, now: Instant, change: Change) -> Result<(), Full> {
+    /// Takes an entry of another store, which `patch` may have made of the present one. An owner does so beyond all limits, or it would
+    /// call the value absent. A cache may.
+    pub(super) fn take(&mut self, now: Instant, change: Change, patch: Option<&[u8]>) -> Result<(), Full> {
         let is_cached = match self.evictions.policy {
             Eviction::None => false,
             Eviction::VolatileLru | Eviction::VolatileTtl => change.expires.is_some(),
             _ => true,
         };
-        if is_cached || self.access(change.place) == Access::Elsewhere {
-            return self.entries.take(now, change);
+        let may_refuse = is_cached || self.access(change.place) == Access::Elsewhere;
+        if may_refuse && !self.entries.has_room_to_take(now, &change) {
+            return Err(Full);
         }
-        self.entries.replace(change);
+        match patch {
+            Some(patch) => self.entries.replace_patched(change, patch, false),
+            None => self.entries.replace(change),
+        }
         Ok(())
     }
 
@@ -211,9 +218,7 @@ impl<W> Stored<W> {
     }
 
     pub(super) fn change_of(&self, item: &Item<'_>, expires: Option<Instant>) -> Change {
-        let Item { version, writes, copies, is_deleted, key, value, .. } = *item;
-        let content = self.allocate(key.0, value.0);
-        Change { place: item.key_hash(), content, version, expires, writes, copies, is_deleted }
+        item.to_change(self.allocate(item.key.0, item.value.0), expires)
     }
 
     pub(super) fn note_moved(&mut self, bytes: usize) {

@@ -11,6 +11,7 @@ use super::Replica;
 use super::epochs::Epochs;
 use super::mode::Mode;
 use super::outages::gaps::{OutageReport, Return};
+use super::stored::budget::Level;
 use super::stored::durability::SavePolicy;
 use super::stored::entries::{COPIES_MAX, Entry, Room};
 use super::stored::view::{Chosen, ClusterView};
@@ -183,7 +184,7 @@ impl<W> Replica<W> {
                 sample().map(|entry| growth(entry) * size(entry) as f64).sum::<f64>().ceil() as usize * stride
             };
             let room = Room { entries: sum(|_| 1), bytes: sum(Entry::bytes) };
-            room.entries == 0 || entries.fits(room, 1)
+            room.entries == 0 || entries.fits(room, Level::Clients)
         };
         self.switch.wanted_copies = sample().map(Entry::copies).fold(self.switch.wanted_copies, u8::max);
         self.switch.fitting_copies = (0..=COPIES_MAX as u8).rfind(fits).unwrap_or(0);

@@ -7,26 +7,15 @@ use swimring_ring::KeyHash;
 
 use super::mode::Mode;
 use super::stored::agenda::has_obligations;
+use super::stored::budget::Level;
 use super::stored::collection::{self, Collection, ELEMENT_BYTES, Kind};
 use super::stored::counter::KEYS_WITH_KINDS;
 use super::stored::entries::{
-    self, Change, EVICTED_FOR, Edited, Entry, Eviction, Full, KeyValue, PeerId, Room, Victim,
+    self, Change, EVICTED_FOR, EVICTED_IN_CROWD_FOR, Edited, Entry, Eviction, Full, KeyValue, PeerId, Room, Victim,
 };
 use super::stored::receipts::{self, WriteId};
-use super::stored::{Access, Basis, FRAME_BYTES, VersionRef, entity};
+use super::stored::{Access, Basis, FRAME_BYTES, VersionRef, entity, patch};
 use super::{Replica, WriteOptions};
-
-/// About how much memory a tombstone takes besides its key.
-const TOMBSTONE_BYTES: usize = 130;
-
-/// How far a write may exceed the limits of a store.
-#[derive(Copy, Clone)]
-pub(crate) enum Reserve {
-    /// By half, if nothing can be evicted. For deliveries, which free their senders.
-    Half,
-    /// By as much again. For timers and the steps of effects, which have to continue after deliveries have used their part.
-    Whole,
-}
 
 impl<W> Replica<W> {
     /// Sets what the store does when it is full.
@@ -100,7 +89,7 @@ impl<W> Replica<W> {
         if self.is_too_long_value(&content) || !self.may_write(key_hash) {
             return Err(Full);
         }
-        if !(self.stored.entries.fits(Room::for_new(&content), 1) && self.may_grow(key_hash))
+        if !(self.stored.entries.fits(Room::for_new(&content), Level::Clients) && self.may_grow(key_hash))
             && let Some(growth) = self.stored.entries.growth(now, key_hash, &content)
         {
             self.make_room(now, key_hash, growth)?;
@@ -116,16 +105,17 @@ impl<W> Replica<W> {
         content: KeyValue,
         options: WriteOptions,
         basis: Basis,
-        reserve: Reserve,
+        reserve: Level,
     ) -> Result<u64, Full> {
         if self.is_too_long(content.bytes()) || !self.may_write(key_hash) {
             return Err(Full);
         }
-        let fits = self.stored.entries.growth(now, key_hash, &content).is_none_or(|growth| match reserve {
-            Reserve::Half => {
-                self.make_room(now, key_hash, growth).is_ok() || self.stored.entries.fits_with_half_reserve(growth)
-            }
-            Reserve::Whole => self.stored.entries.fits(growth, 2) || self.make_room(now, key_hash, growth).is_ok(),
+        let fits = self.stored.entries.growth(now, key_hash, &content).is_none_or(|growth| {
+            // Only a store that cannot evict gives its reserve to deliveries.
+            let takes_reserve_first = reserve == Level::WholeReserve && self.stored.entries.fits(growth, reserve);
+            takes_reserve_first
+                || self.make_room(now, key_hash, growth).is_ok()
+                || self.stored.entries.fits(growth, reserve)
         });
         if !fits {
             return Err(Full);
@@ -142,23 +132,36 @@ impl<W> Replica<W> {
         basis: Basis,
     ) -> u64 {
         let version = self.version_for(now, key_hash, content.key(), options.copies, basis);
-        let writes = self.get(now, key_hash, content.key()).map_or(0, Entry::writes).saturating_add(1);
+        let held = self.get(now, key_hash, content.key());
+        let writes = held.map_or(0, Entry::writes).saturating_add(1);
+        let patch = held.filter(|_| basis != Basis::Nothing).and_then(|held| self.patch_of(held, &content));
         let key = self.stored.entries.key_number(content.key());
         let due = entity::due(&content);
         let WriteOptions { expires, copies, .. } = options;
-        self.stored.entries.replace(Change {
-            place: key_hash,
-            content,
-            version,
-            expires,
-            writes,
-            copies,
-            is_deleted: false,
-        });
+        let entry = Change { place: key_hash, content, version, expires, writes, copies, is_deleted: false };
+        // Epochs send a patch at once, and the other mode whenever the replica is ready for it.
+        let keeps_patch = !self.follows_epochs() && copies > 0 && self.has_peers();
+        match &patch {
+            Some(patch) => self.stored.entries.replace_patched(entry, patch, keeps_patch),
+            None => self.stored.entries.replace(entry),
+        }
         let change = VersionRef { group: self.stored.group(key_hash), key, version };
-        self.copy(now, key_hash, change, None, options);
+        self.copy(now, key_hash, change, patch.as_deref(), options);
         self.stored.on_write(now, key_hash, change, due);
         version
+    }
+
+    /// `None` if no replica and no file would gain by one. Another store may keep a large collection in another order of bytes.
+    fn patch_of(&self, held: &Entry, new: &KeyValue) -> Option<Vec<u8>> {
+        let old = held.content();
+        let has_kind = old.key().first() == Some(&KEYS_WITH_KINDS);
+        let is_large_collection = held.collection().is_some() || has_kind && collection::is_large(old.value());
+        let has_reader = self.has_peers() || self.stored.entries.log.is_on();
+        if is_large_collection || !has_reader { None } else { patch::between(old.value(), new.value()) }
+    }
+
+    fn has_peers(&self) -> bool {
+        self.stored.view.as_ref().is_some_and(|view| !view.others.is_empty())
     }
 
     fn version_for(&mut self, now: Instant, key_hash: KeyHash, key: &[u8], copies: u8, basis: Basis) -> u64 {
@@ -232,8 +235,8 @@ impl<W> Replica<W> {
             if self.is_too_long_collection(key.len() + held.whole_bytes() + bytes) {
                 return Err(Full);
             }
-            let cached_bytes = held.cached_bytes().unwrap_or(0);
-            self.make_room(now, key_hash, Room::for_bytes(cached_bytes + bytes + elements * ELEMENT_BYTES))?;
+            let index_bytes = held.uncounted_bytes();
+            self.make_room(now, key_hash, Room::for_bytes(index_bytes + bytes + elements * ELEMENT_BYTES))?;
         }
         let WriteOptions { expires, copies, .. } = options;
         let version = self.version_for(now, key_hash, key, copies, Basis::EarlierValue);
@@ -295,16 +298,10 @@ impl<W> Replica<W> {
         if !self.may_write(key_hash) {
             return;
         }
-        let ends = if self.has_many_tombstones() { now + receipts::LIFETIME_MIN } else { entries::deletion_ends(now) };
+        let has_many = self.stored.entries.has_many_tombstones();
+        let ends = if has_many { now + receipts::LIFETIME_MIN } else { entries::deletion_ends(now) };
         let options = WriteOptions { expires: Some(ends), copies, awaits_copies: true };
         self.put_tombstone(now, key_hash, id.receipt(key_hash, answer), options, Basis::Nothing);
-    }
-
-    /// The other half of the room is for deletions. Beyond it, their tombstones end even while a missing member needs them.
-    fn has_many_tombstones(&self) -> bool {
-        let entries = &self.stored.entries;
-        let bytes = entries.deleted() * TOMBSTONE_BYTES + entries.tombstone_bytes();
-        entries.deleted() > entries.limits().entries_max / 2 || bytes > entries.limits().bytes_max / 4
     }
 
     fn put_tombstone(
@@ -341,14 +338,17 @@ impl<W> Replica<W> {
     /// A store that is far above its limits, as after the death of another node, evicts twice what each write adds. So no write takes long.
     fn make_room(&mut self, now: Instant, key_hash: KeyHash, growth: Room) -> Result<(), Full> {
         let limits = self.stored.entries.limits();
-        let has_peers = self.stored.view.as_ref().is_some_and(|view| !view.others.is_empty());
+        let has_peers = self.has_peers();
         let mut freed = Room::default();
-        if growth.entries > limits.entries_max || growth.bytes > limits.bytes_max || !self.may_grow(key_hash) {
+        let never_fits = growth.entries > limits.entries_max
+            || growth.bytes > limits.bytes_max
+            || growth.memory() > self.stored.entries.budget.largest_write();
+        if never_fits || !self.may_grow(key_hash) {
             return Err(Full);
         }
-        while !self.stored.entries.fits(growth, 1) {
+        while !self.stored.entries.fits(growth, Level::Clients) {
             if freed.entries > growth.entries && freed.bytes >= 2 * growth.bytes {
-                break;
+                return if self.stored.entries.fits_budget(growth, Level::WholeReserve) { Ok(()) } else { Err(Full) };
             }
             if self.sweep(now) {
                 continue;
@@ -370,16 +370,16 @@ impl<W> Replica<W> {
                 Victim::Found(victim) => victim,
                 // The timers and effects of those values need the reserve. If copies fill the store, they keep its second half.
                 Victim::OfOthers if has_held_values.get() => {
-                    let may_borrow = has_evictable_copies.get() && self.stored.entries.fits_with_half_reserve(growth);
+                    let may_borrow = has_evictable_copies.get() && self.stored.entries.fits(growth, Level::HalfReserve);
                     return if may_borrow { Ok(()) } else { Err(Full) };
                 }
                 // Copies fill the store. Their owners evict them.
-                Victim::OfOthers if has_peers && self.stored.entries.fits(growth, 2) => break,
+                Victim::OfOthers if has_peers && self.stored.entries.fits(growth, Level::WholeReserve) => break,
                 Victim::OfOthers | Victim::None => return Err(Full),
             };
             freed.entries += 1;
             freed.bytes += victim.bytes();
-            let ends = if self.has_many_tombstones() { now + EVICTED_FOR } else { entries::deletion_ends(now) };
+            let ends = self.eviction_ends(now);
             let options = WriteOptions { expires: Some(ends), copies: victim.copies(), awaits_copies: false };
             self.put_tombstone(
                 now,
@@ -391,5 +391,16 @@ impl<W> Replica<W> {
             self.stored.evictions.count += 1;
         }
         Ok(())
+    }
+
+    /// When the tombstone of a value that is evicted now expires.
+    fn eviction_ends(&self, now: Instant) -> Instant {
+        if self.stored.entries.is_crowded_by_tombstones() {
+            now + EVICTED_IN_CROWD_FOR
+        } else if self.stored.entries.has_many_tombstones() {
+            now + EVICTED_FOR
+        } else {
+            entries::deletion_ends(now)
+        }
     }
 }

@@ -115,7 +115,7 @@ impl Store {
 
     /// How much the store keeps, how much it may, and what still moves.
     pub fn data(&self) -> StoredData {
-        let limits = self.limits();
+        let limits = self.with(Replica::effective_limits).unwrap_or(self.limits());
         let progress = self.progress();
         StoredData {
             entries: self.len(),

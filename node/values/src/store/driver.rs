@@ -144,6 +144,10 @@ impl Store {
                 self.report_lost_writes(&mut lost_writes);
                 self.report_dropped_tombstones(now, &mut tombstone_warnings);
             }
+            if self.repack_some() {
+                tokio::task::yield_now().await;
+                continue;
+            }
             tokio::select! {
                 biased;
                 () = self.0.timers.notified() => {}
@@ -159,6 +163,7 @@ impl Store {
             && !is_alone
         {
             metrics::observe_store(&counts, self.awaited_members(None).len());
+            metrics::observe_memory(&self.memory_use());
             self.observe_rebalancing(&counts);
             metrics::observe_effects(&self.effect_reports());
         }

@@ -15,6 +15,7 @@ use swimring_runtime::transport::system::{OperatingSystem, System};
 
 use super::{Held, Replica, Store, content};
 use crate::node::Values;
+use crate::replica::stored::budget::Budget;
 use crate::replica::stored::cells::Layout;
 use crate::replica::stored::durability::SavePolicy;
 use crate::replica::stored::view::{Chosen, ClusterView, MajorityView};
@@ -70,6 +71,9 @@ impl Store {
             (Some(_), true) => SavePolicy::Synced,
         };
         let chosen = Chosen::of(view);
+        let budget = self.settings().budget;
+        let takeover_growth = budget.map(|_| self.takeover_growth(view.me().node, chosen.as_deref()));
+        let saves_patches = cluster.has_patches() && !self.settings().saves_whole_values;
         let message_bytes_max = calls.as_ref().map_or(usize::MAX, |calls| calls.body_bytes_max);
         let mut held = self.lock();
         if held.replica.is_some() && held.version > view.version() && !retaken {
@@ -77,6 +81,7 @@ impl Store {
         }
         self.0.has_collections.store(cluster.present().all(|member| member.has_collections), Relaxed);
         self.0.has_queues.store(cluster.has_queues(), Relaxed);
+        self.0.has_patches.store(cluster.has_patches(), Relaxed);
         let is_alone = held.is_alone || self.0.node.get().is_none();
         if is_alone {
             cluster.others.clear();
@@ -104,9 +109,12 @@ impl Store {
                 replica.set_time_of_day(now, clock.time_of_day());
             }
             replica.set_eviction(eviction);
+            replica.set_budget(budget.unwrap_or(Budget::UNLIMITED));
             replica.configure(self.copies(), policy);
             replica
         });
+        replica.keep_room_for_takeover(takeover_growth.unwrap_or(1.0));
+        replica.stored.entries.log.takes_patches = saves_patches;
         replica.follow(now, cluster);
         if is_alone {
             replica.drop_lost(retaken);
@@ -177,6 +185,12 @@ impl Keeper for Store {
 
     fn add_to(&self, report: &mut MemberReport) {
         report.copies = self.most_copies();
+        report.memory_use = Some(self.memory_use());
+        if let Some(memory) = &mut report.memory
+            && let Some(budget) = self.settings().budget.filter(|budget| budget.covers_process())
+        {
+            memory.peak_bytes = memory.peak_bytes.min(budget.bytes().map_or(u64::MAX, |bytes| bytes as u64));
+        }
         report.rebalancing = self.rebalancing();
         report.gap_members = self.gap_members();
         if self.obeys_majority() {

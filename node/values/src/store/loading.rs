@@ -296,6 +296,7 @@ impl Store {
         self.change(|replica| replica.continue_history(clock.now(), resumption));
         let mut lineages = OrderedMap::new();
         let mut has_overruled_files = false;
+        let drops_patches = self.settings().saves_whole_values && series.iter().any(|series| series.reader.has_patches);
         for mut series in series {
             let saved = series.saved();
             let is_own = saved.node == node.name().as_str();
@@ -351,6 +352,9 @@ impl Store {
         self.change(|replica| {
             replica.continue_lineages(lineages);
             replica.resume(clock.now(), clock.time_of_day(), has_overruled_files || files.are_to_be_replaced());
+            if drops_patches {
+                replica.saving.abandon_log(&mut replica.stored);
+            }
         });
     }
 }

@@ -1,4 +1,4 @@
-//! Makes a store from the options of `swimring node` or the variables of `Builder::from_env`. Its default limits fit into the memory limit
+//! Makes a store from the options of `swimring node` or the variables of `Builder::from_env`. By default, it fits into the memory limit
 //! of the process.
 
 use swimring_proto::footprint::Footprint;
@@ -6,19 +6,55 @@ use swimring_runtime::options::numbers::readable;
 use swimring_runtime::options::table::NodeOptions;
 
 use super::Store;
+use super::memory::limits_within;
+use crate::replica::stored::budget::Budget;
 use crate::replica::stored::entries::{Eviction, StoreLimits};
 
-/// Logs a warning if the limits do not fit into `memory_limit`.
+/// The store of `swimring node`, which has its process to itself.
+pub fn standalone_store(options: &NodeOptions, eviction: Eviction, memory_limit: Option<u64>) -> Store {
+    let of_cgroup = memory_limit.map(|limit| usize::try_from(limit).unwrap_or(usize::MAX));
+    match options.memory.or(of_cgroup) {
+        Some(bytes) => store_within(Budget::of_process(bytes), options, eviction, of_cgroup),
+        None => store(options, eviction, None),
+    }
+}
+
+/// The store of an application. Logs a warning if it does not fit into `memory_limit`.
 pub fn store(options: &NodeOptions, eviction: Eviction, memory_limit: Option<u64>) -> Store {
-    let limits = limits(options, eviction, memory_limit);
+    let of_cgroup = memory_limit.map(|limit| usize::try_from(limit).unwrap_or(usize::MAX));
+    match options.memory {
+        Some(bytes) => store_within(Budget::of_store(bytes), options, eviction, of_cgroup),
+        None => configured(limits(options, eviction, memory_limit), options, eviction),
+    }
+}
+
+fn store_within(budget: Budget, options: &NodeOptions, eviction: Eviction, of_cgroup: Option<usize>) -> Store {
+    let memory = budget.bytes().map(readable);
+    match of_cgroup.filter(|limit| budget.bytes() > Some(*limit)).map(readable) {
+        Some(limit) => {
+            tracing::warn!(memory, limit, "--memory is above the limit of the cgroup: lower it, or raise the limit")
+        }
+        None => tracing::info!(memory, "this node has a memory budget"),
+    }
+    let widest = limits_within(budget);
+    let limits = StoreLimits {
+        entries_max: options.max_entries.unwrap_or(widest.entries_max),
+        bytes_max: options.max_memory.unwrap_or(widest.bytes_max),
+    };
+    configured(limits, options, eviction).within(budget)
+}
+
+fn configured(limits: StoreLimits, options: &NodeOptions, eviction: Eviction) -> Store {
     let store = Store::new(limits, options.copies).evicting(eviction).expecting(options.expect);
     let store = if options.save_sync { store.synced() } else { store };
+    let store = if options.save_whole { store.saving_whole_values() } else { store };
     match &options.save {
         Some(directory) => store.saved_in(directory),
         None => store,
     }
 }
 
+/// Without a budget, the limits have to leave room for all that they do not count.
 fn limits(options: &NodeOptions, eviction: Eviction, memory_limit: Option<u64>) -> StoreLimits {
     let usual = StoreLimits::default();
     let mut footprint = Footprint::new(usual.entries_max, usual.bytes_max);

@@ -2,10 +2,10 @@
 
 use swimring_proto::rebalancing::{Outstanding, Rebalancing};
 use swimring_proto::report::DataCounts;
-use swimring_proto::reserve::fill_without_largest;
-use swimring_ring::RingMember;
+use swimring_proto::reserve::fill;
 use swimring_runtime::telemetry::metrics;
 
+use super::memory::growth_in;
 use super::{Replica, Store};
 use crate::replica::Progress;
 
@@ -40,10 +40,7 @@ impl Store {
     fn failover_fill(&self, counts: &DataCounts) -> Option<f64> {
         let calls = self.calls()?;
         let view = calls.view();
-        let members = view.value_ring().members();
-        let weight = |member: &RingMember| f64::from(member.weight);
-        let own = members.iter().find(|member| member.id == view.me().node)?;
-        let others = Vec::from_iter(members.iter().filter(|member| member.id != own.id).map(weight));
-        fill_without_largest(counts, self.most_copies()?, weight(own), &others)
+        let growth = growth_in(view.value_ring(), view.me().node, self.most_copies()?)?;
+        (!counts.evicts).then(|| growth * fill(counts))
     }
 }

@@ -103,7 +103,7 @@ impl Saving {
 /// About how many bytes a rewrite takes.
 fn needed_bytes(replica: &Replica) -> usize {
     let entries = replica.entries();
-    entries.bytes() + (entries.len() + entries.deleted()) * RECORD_BYTES + entries.tombstone_bytes()
+    entries.bytes() + (entries.len() + entries.deleted()) * RECORD_BYTES + entries.sums.tombstones.bytes
 }
 
 /// Lets a simulated write take its time. A crash in the first half loses it, and one in the second half only its confirmation.

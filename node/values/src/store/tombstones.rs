@@ -39,7 +39,7 @@ impl Store {
             deletions = total.deletions - warnings.reported.deletions,
             evictions = total.evictions - warnings.reported.evictions,
             "the store has no room for the tombstones that it keeps for a member which is missing or has just come back, \
-             so removed values may return: raise --max-entries, and for evictions also --max-memory"
+             so removed values may return: raise --memory or --max-entries, and for evictions also --max-memory"
         );
         *warnings = TombstoneWarnings { reported: total, silent_until: now + WARNS_EVERY };
     }

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use super::{Session, is_keyed};
 use crate::clients::keyed::{Keyed, Step};
 use crate::clients::list::Stage;
-use crate::clients::{blocked, scripts};
+use crate::clients::{blocked, scripts, sets};
 use crate::commands::blocking::{Blocking, Wait, streams_as_map};
 use crate::commands::reply::Reply;
 use crate::commands::run::CommandResult;
@@ -40,6 +40,14 @@ impl Session {
     pub(super) async fn route(&self, sequence: Sequence, definition: &'static Definition, command: Command) -> Routed {
         let redis = &self.shared.redis;
         let routed = match (definition.family, definition.spec.keys) {
+            (Family::Sets, Keys::Each)
+                if sequence == Sequence::Pipeline && sets::are_apart(&definition.spec, &command) =>
+            {
+                Ok(Routed::Alone(Ok(definition), command))
+            }
+            (Family::Sets, Keys::Each) if redis.has_patches() && sets::are_together(&definition.spec, &command) => {
+                Ok(Routed::ToOwners(Keyed::undivided(definition, command)))
+            }
             _ if is_keyed(&definition.spec, &command) => Ok(Routed::ToOwners(Keyed::new(definition, command))),
             (Family::Blocking, _) => self.route_blocking(sequence, definition, command),
             (Family::Scripts, Keys::Script) if redis.has_queues() => {

@@ -390,7 +390,7 @@ fn reading_and_shrinking_collections_takes_no_room_from_writes() {
         assert_eq!(run_at(&mut store, now, &["SREM", key, "7"]), Reply::Integer(1));
     }
     let entries = store.entries().group(store.entries().group_of(KeyHash(5)));
-    assert_eq!(entries.iter().filter(|entry| entry.collection().is_some()).count(), 2);
+    assert_eq!(entries.iter().filter(|entry| entry.collection().is_some()).count(), keys.len());
     assert!(store.entries().bytes() < stored_bytes);
     assert!(keys.iter().all(|key| run_at(&mut store, now, &["SCARD", key]) == Reply::Integer(179)));
     assert_eq!(run_at(&mut store, now, &["SADD", "s0", "new"]), Reply::Integer(1));

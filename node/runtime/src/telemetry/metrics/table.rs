@@ -105,6 +105,14 @@ table! {
     ENTRIES_LIMIT: Gauge = "swimring_entries_limit";
     /// Maximum bytes of keys and values that this node keeps.
     ENTRY_BYTES_LIMIT: Gauge = "swimring_entry_bytes_limit" in Bytes;
+    /// Resident memory of the process.
+    RESIDENT_BYTES: Gauge = "swimring_memory_resident_bytes" in Bytes, hidden;
+    /// Memory that the store has counted: for `values`, `tombstones`, `logs`, `transfers` and `clients`.
+    MEMORY_BYTES: Gauge = "swimring_memory_bytes" by (what) in Bytes, hidden;
+    /// Memory budget of this node, if it has one.
+    MEMORY_BUDGET: Gauge = "swimring_memory_budget_bytes" in Bytes, hidden;
+    /// How full the store is by its memory budget. At 1, it refuses new values or evicts others.
+    MEMORY_FILL: Gauge = "swimring_memory_fill_ratio", hidden;
     /// How full this store would be without the largest other member. Above 1, it would refuse new values. 0 if it evicts,
     /// or would get no more values.
     FAILOVER_FILL: Gauge = "swimring_failover_fill_ratio", hidden;

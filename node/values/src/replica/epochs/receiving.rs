@@ -13,10 +13,12 @@ use super::message::{Message, Receipt, Segment};
 use super::stream::Inbound;
 use crate::replica::stored::Stored;
 use crate::replica::stored::arcs::{ArcId, Arcs, GROUPS};
+use crate::replica::stored::budget::Level;
 use crate::replica::stored::collection::Collection;
 use crate::replica::stored::counter::KEYS_WITH_KINDS;
 use crate::replica::stored::encoding::Item;
 use crate::replica::stored::entries::{Assembled, Change, Edited, Merged, Room};
+use crate::replica::stored::patch;
 use crate::replica::stored::positions::{Bundle, Position, PositionNote, Positions, Replacement};
 use crate::replica::transfer::Priority;
 
@@ -75,7 +77,10 @@ impl<W> Epochs<W> {
         }
         self.assert_invariants(stored);
         let Inbound { next, last_step: step, .. } = self.links[place].inbound;
-        let is_full = !stored.entries.fits(Room { entries: 1, bytes: 0 }, 2);
+        let one_more = Room { entries: 1, bytes: 0 };
+        let entries = &stored.entries;
+        let is_full =
+            !entries.fits_limits(one_more, Level::WholeReserve) || !entries.fits_budget(one_more, Level::Clients);
         let confirms = stored.durability.may_confirm(step);
         let saved_before = self.links[place].inbound.follow_disk(&stored.durability);
         Some(Receipt { time: stored.time(now), next, confirms, is_full, step, saved_before })
@@ -200,7 +205,11 @@ impl<W> Epochs<W> {
         let arc = self.positions.arc_of(item.key_hash());
         let bundle = self.bundle_before(arc, count)?;
         stored.hear_version(frame.now, item.version);
-        if is_edit {
+        if is_edit && patch::is_patch(item.value.0) {
+            let held = stored.entries.find(item.key_hash(), item.key.0)?;
+            let content = held.patched(item.value.0, stored.config.allocate)?;
+            stored.entries.replace_patched(item.to_change(content, frame.expiry_of(item)), item.value.0, false);
+        } else if is_edit {
             let Item { version, writes, copies, key, value, .. } = *item;
             stored.entries.edit(Edited {
                 key_hash: item.key_hash(),

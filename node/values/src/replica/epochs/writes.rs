@@ -12,13 +12,14 @@ use super::stamping::places;
 use crate::replica::stored::Stored;
 use crate::replica::stored::encoding::Item;
 use crate::replica::stored::entries::{Change, Entry, Eviction, KeyValue, SectionId, deletion_ends};
+use crate::replica::stored::patch;
 use crate::replica::stored::positions::PositionNote;
 
 /// With a longer backlog to a holder, the owner refuses writes that grow. The holder is dropped long before, unless values are large.
 const BACKLOG_BYTES_MAX: usize = 256 << 20;
 
 impl<W> Epochs<W> {
-    /// Sends the holders the entry of the key with this number, or the edits that have made it.
+    /// Sends the holders the entry of the key with this number, or the edits or the patch that have made it.
     pub(crate) fn copy(&mut self, stored: &mut Stored<W>, key_hash: KeyHash, key: u64, edits: Option<&[u8]>) {
         debug_assert!(stored.serving.has(key_hash), "only an owner writes");
         let arc = self.positions.arc_of(key_hash);
@@ -30,6 +31,8 @@ impl<W> Epochs<W> {
         let entry = stored.entries.get_by_number(arc.group.into(), key).expect("it has just been written");
         self.wanted_copies = self.wanted_copies.max(entry.copies());
         self.waiters.needed_copies = self.waiters.needed_copies.max(entry.copies());
+        let take_patches = || places(bundle.holders).all(|place| self.view.takes_patches(self.links[place].process));
+        let edits = edits.filter(|edits| !patch::is_patch(edits) || take_patches());
         let value = edits.map_or_else(|| entry.whole(), Cow::from);
         let write = Message::Write { count, is_edit: edits.is_some(), item: Item::with_deadline(entry, &value) };
         for place in places(bundle.holders) {
@@ -49,6 +52,11 @@ impl<W> Epochs<W> {
             .is_some_and(|bundle| places(bundle.holders).all(has_room))
     }
 
+    /// The bytes that holders still have to get.
+    pub(crate) fn backlog_bytes(&self) -> usize {
+        self.links.places().map(|place| self.links[place].outbound.backlog_bytes()).sum()
+    }
+
     /// Removes some expired entries. Returns false if there are none.
     pub(crate) fn sweep(&mut self, now: Instant, stored: &mut Stored<W>) -> bool {
         let Some(section) = stored.entries.overdue_section(now) else { return false };
@@ -65,7 +73,7 @@ impl<W> Epochs<W> {
 
     /// The tombstones are needed if epochs are turned off.
     fn expire_section(&mut self, now: Instant, stored: &mut Stored<W>, section: SectionId) {
-        let has_room = stored.entries.deleted() <= stored.entries.limits().entries_max;
+        let has_room = stored.entries.has_room_for_tombstones();
         let expires = Some(if has_room { deletion_ends(now) } else { now });
         let tombstone = |entry: &Entry| Change {
             place: entry.place(),

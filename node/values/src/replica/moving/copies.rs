@@ -17,6 +17,7 @@ use super::siblings::siblings_of;
 use super::{MESSAGE_BYTES, Moving};
 use crate::replica::stored::encoding::{Item, bytes_of, encode};
 use crate::replica::stored::entries::{Base, COPIES_MAX, Entry, Merged, PeerId};
+use crate::replica::stored::patch;
 use crate::replica::stored::{Access, FRAME_BYTES, Stored, VersionRef};
 
 /// If a copy takes this much longer than two round trips, the next node gets one as well. So callers do not notice that a node has died.
@@ -295,7 +296,7 @@ impl<W> Moving<W> {
         let mut sent = self.sent(now, node, kind);
         let mut items = Items::default();
         let mut bytes = 0;
-        let mut collections = Vec::new();
+        let mut followed = Vec::new();
         let bytes_max = if kind == Kind::Change { SMALL_BYTES_MAX } else { MESSAGE_BYTES };
         let time = stored.time(now);
         let entries = &stored.entries;
@@ -329,8 +330,8 @@ impl<W> Moving<W> {
                     sent.entries.push(VersionRef { version: entry.version(), ..*change });
                     bytes += peer.bytes_of(entry);
                     items.push(entry, peer.lacks(entry));
-                    if entry.collection().is_some() {
-                        collections.push(*change);
+                    if entry.has_followers() {
+                        followed.push(*change);
                     }
                 }
                 next += 1;
@@ -356,7 +357,7 @@ impl<W> Moving<W> {
         let is_handover = self.peers[&node].has_transfers && items.entries_from(0).any(has_third_owner);
         let ring = self.view.as_ref().filter(|_| is_handover).map(|view| view.ring.digest());
         let request = items.request(now, time, bytes, RequestOptions { ring, ..self.options_for(node) })?;
-        for change in &collections {
+        for change in &followed {
             self.set_follows(stored, change, sent.peer, true);
         }
         let keys = LazyCell::new(|| sent.entries.iter().map(|entry| entry.key).collect::<OrderedSet<u64>>());
@@ -395,7 +396,7 @@ impl<W> Moving<W> {
         siblings.into_iter().map(bytes_of).sum()
     }
 
-    /// Sets whether the next edits of a collection are remembered for a process. If not, it gets the whole value next.
+    /// Sets whether the next edits of an entry are remembered for a process. If not, it gets the whole value next.
     fn set_follows(&mut self, stored: &mut Stored<W>, of: &VersionRef, peer: PeerId, follows: bool) {
         if let Some(entry) = stored.entries.by_number(of.group.into(), of.key) {
             entry.set_follows(peer, follows);
@@ -489,10 +490,14 @@ impl<W> Moving<W> {
                 self.checks.add(now, stored.group(key_hash));
             }
             let source = Source { holder: counts.then_some(peer), apart_since };
-            let rival = if is_mine { None } else { self.rival_of(stored, item, source) };
-            let merged = match bases.binary_search_by_key(&number, |(of, _)| *of) {
-                Ok(at) => self.merge_edits(now, stored, item, bases[at].1, counts.then_some(peer)),
-                Err(_) => self.merge(now, stored, item, source),
+            let base = bases.binary_search_by_key(&number, |(of, _)| *of).ok().map(|at| bases[at].1);
+            let is_patch = base.is_some() && patch::is_patch(item.value.0);
+            // A patch builds on what this node has.
+            let rival = if is_mine || is_patch { None } else { self.rival_of(stored, item, source) };
+            let merged = match base {
+                Some(base) if is_patch => self.merge_patch(now, stored, item, base, source),
+                Some(base) => self.merge_edits(now, stored, item, base, counts.then_some(peer)),
+                None => self.merge(now, stored, item, source),
             };
             if merged == Ok(Merged::Newer)
                 && let Some(version) = rival

@@ -9,6 +9,7 @@ use swimring_membership::codec::Slice;
 
 use super::Moving;
 use super::conflicts::{Rival, Source};
+use crate::replica::stored::budget::Level;
 use crate::replica::stored::encoding::Item;
 use crate::replica::stored::entity::{self, Entity};
 use crate::replica::stored::entries::{Base, Change, Edited, Full, Merged, PeerId, Room};
@@ -42,7 +43,7 @@ impl<W> Moving<W> {
         let merged = self.weigh(now, stored, item, source)?;
         if merged == Merged::Newer {
             let expires = item.ttl_ms.map(|ttl| now + Duration::from_millis(ttl));
-            self.take_newer(now, stored, stored.change_of(item, expires))?;
+            self.take_newer(now, stored, stored.change_of(item, expires), None)?;
         }
         self.note_merged(now, stored, version_of(stored, item), merged, source);
         Ok(merged)
@@ -64,10 +65,31 @@ impl<W> Moving<W> {
         let version = version_of(stored, &item);
         let merged = self.weigh(now, stored, &item, source)?;
         if merged == Merged::Newer {
-            self.take_newer(now, stored, staged)?;
+            self.take_newer(now, stored, staged, None)?;
         }
         self.note_merged(now, stored, version, merged, source);
         Ok(())
+    }
+
+    /// Like [`merge`](Self::merge), for an item whose value is a patch. Refuses it unless this node has its base.
+    pub(super) fn merge_patch(
+        &mut self,
+        now: Instant,
+        stored: &mut Stored<W>,
+        item: &Item<'_>,
+        base: Base,
+        source: Source,
+    ) -> Result<Merged, Full> {
+        let patch = item.value.0;
+        let held = stored.entries.find(item.key_hash(), item.key.0).filter(|held| held.base() == Some(base));
+        let content = held.and_then(|held| held.patched(patch, stored.config.allocate)).ok_or(Full)?;
+        let merged = self.weigh(now, stored, &Item { value: Slice(content.value()), ..*item }, source)?;
+        if merged == Merged::Newer {
+            let expires = item.ttl_ms.map(|ttl| now + Duration::from_millis(ttl));
+            self.take_newer(now, stored, item.to_change(content, expires), Some(patch))?;
+        }
+        self.note_merged(now, stored, version_of(stored, item), merged, source);
+        Ok(merged)
     }
 
     /// Does all of a merge, except that it does not store an item which is newer.
@@ -85,7 +107,7 @@ impl<W> Moving<W> {
             return Err(Full);
         }
         if let Some(joined) = self.join(now, stored, item) {
-            stored.take(now, joined)?;
+            stored.take(now, joined, None)?;
             self.note_compared(stored, item, source);
             stored.release_watchers(key_hash);
             // The other copies have to get it, and the owner if that is another node.
@@ -120,9 +142,15 @@ impl<W> Moving<W> {
         Ok(merged)
     }
 
-    fn take_newer(&mut self, now: Instant, stored: &mut Stored<W>, change: Change) -> Result<(), Full> {
+    fn take_newer(
+        &mut self,
+        now: Instant,
+        stored: &mut Stored<W>,
+        change: Change,
+        patch: Option<&[u8]>,
+    ) -> Result<(), Full> {
         let key_hash = change.place;
-        stored.take(now, change)?;
+        stored.take(now, change, patch)?;
         self.intake.note_taken(now, stored);
         stored.release_watchers(key_hash);
         Ok(())
@@ -162,7 +190,8 @@ impl<W> Moving<W> {
             Ordering::Greater => return Ok(Merged::Older),
             Ordering::Equal => Merged::Same,
             Ordering::Less => {
-                let fits = collection::growth(edits).0 == 0 || stored.entries.fits(Room::for_bytes(edits.len()), 2);
+                let fits = collection::growth(edits).0 == 0
+                    || stored.entries.fits(Room::for_bytes(edits.len()), Level::WholeReserve);
                 if held.base() != Some(base) || !fits {
                     return Err(Full);
                 }

@@ -17,6 +17,7 @@ use crate::replica::outages::silent_seeds::Seeds;
 use crate::replica::stored::encoding::bytes_of;
 use crate::replica::stored::entries::{Entry, Lacked, PeerId};
 use crate::replica::stored::past::Coverage;
+use crate::replica::stored::patch;
 
 /// The kinds of requests. Each has its own limit of requests in flight, so that none waits behind another.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
@@ -128,6 +129,7 @@ pub(super) struct Peer {
     pub(super) is_able: bool,
     /// Whether its release takes the edits of collections instead of whole values.
     pub(super) takes_edits: bool,
+    pub(super) takes_patches: bool,
     pub(super) has_transfers: bool,
     /// Whether it has said that it has saved values from before this store began.
     pub(super) has_earlier_values: bool,
@@ -176,6 +178,7 @@ impl Peer {
             coverage: Some(Coverage::ALL),
             is_able: true,
             takes_edits: false,
+            takes_patches: false,
             has_transfers: false,
             has_earlier_values: false,
             seniority: Seniority::Unknown,
@@ -216,7 +219,12 @@ impl Peer {
 
     /// The edits that it can be sent instead of an entry.
     pub(super) fn lacks<'a>(&self, entry: &'a Entry) -> Option<&'a Lacked> {
-        if self.takes_edits { entry.lacked_by(self.id) } else { None }
+        let lacked = entry.lacked_by(self.id)?;
+        let is_understood = match entry.collection() {
+            Some(_) => self.takes_edits,
+            None => self.takes_patches && patch::is_patch(&lacked.edits),
+        };
+        is_understood.then_some(lacked)
     }
 
     /// At most about how many bytes the change of an entry takes in a message to it.

@@ -33,6 +33,7 @@ impl Peers {
             });
             peer.joins = other.joins;
             peer.takes_edits = other.has_collections;
+            peer.takes_patches = other.has_patches;
             peer.has_transfers = other.has_transfers;
         }
         returned

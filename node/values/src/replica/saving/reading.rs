@@ -14,7 +14,7 @@ use crate::replica::stored::cells::Layout;
 use crate::replica::stored::collection::{Collection, Kind};
 use crate::replica::stored::durability::Seal;
 use crate::replica::stored::encoding::Item;
-use crate::replica::stored::entries::{Assembled, Change, Edited, Entries, Entry, KeyValue, StoreLimits};
+use crate::replica::stored::entries::{Assembled, Base, Change, Edited, Entries, Entry, KeyValue, StoreLimits};
 use crate::replica::stored::lineage::Lineage;
 use crate::replica::stored::log::{Checkpoint, Record};
 use crate::replica::stored::positions::Positions;
@@ -48,6 +48,7 @@ pub struct Reader {
     pub(crate) seal: Option<Seal>,
     /// In the era of that seal.
     pub(crate) lineage: Lineage,
+    pub(crate) has_patches: bool,
     /// By their numbers.
     drafts: OrderedMap<u64, Collection>,
     now: Instant,
@@ -67,6 +68,7 @@ impl Reader {
             positions: None,
             seal: None,
             lineage: Lineage::default(),
+            has_patches: false,
             drafts: OrderedMap::new(),
             now,
             time_of_day_ms: time_of_day.as_millis() as u64,
@@ -125,6 +127,7 @@ impl Reader {
                         self.entries.edit(Edited { key_hash, key, edits, version, expires, writes, copies });
                     }
                 }
+                Record::Patch(item, base) => self.replay_patch(&item, base),
                 Record::Remove(key_hash, key) => match Note::decode(&record) {
                     Some(Note::Losses(losses)) => self.losses = Some(losses),
                     Some(Note::Positions(note)) => Positions::replay(&mut self.positions, &mut self.entries, note),
@@ -152,6 +155,15 @@ impl Reader {
         Ok(())
     }
 
+    /// Like edits, a patch is left out if the files lack its base.
+    fn replay_patch(&mut self, item: &Item<'_>, base: Base) {
+        self.has_patches = true;
+        let held = self.entries.find(item.key_hash(), item.key.0).filter(|held| held.base() == Some(base));
+        if let Some(content) = held.and_then(|held| held.patched(item.value.0, self.allocate)) {
+            self.entries.replace(item.to_change(content, self.expires(item)));
+        }
+    }
+
     /// A draft is shorter if one of its blocks is damaged.
     fn finish_draft(&mut self, number: u64, draft_bytes: usize, item: &Item<'_>) {
         if let Some(mut collection) = self.drafts.remove(&number).filter(|draft| draft.whole_bytes() == draft_bytes) {
@@ -161,9 +173,7 @@ impl Reader {
     }
 
     fn change_of(&self, item: &Item<'_>, value: &[u8]) -> Change {
-        let content = (self.allocate)(item.key.0, value);
-        let Item { version, writes, copies, is_deleted, .. } = *item;
-        Change { place: item.key_hash(), content, version, expires: self.expires(item), writes, copies, is_deleted }
+        item.to_change((self.allocate)(item.key.0, value), self.expires(item))
     }
 
     /// What has expired meanwhile expires now. It stays as a tombstone, so that no earlier version of its key comes back.
@@ -242,7 +252,6 @@ mod tests {
 
     use super::*;
     use crate::replica::saving::blocks::FileName;
-    use crate::replica::stored::entries::Base;
     use crate::replica::stored::past::History;
 
     const MARKER: u64 = 0x0123_4567_89ab_cdef;
@@ -323,6 +332,20 @@ mod tests {
         assert_eq!(list_after(&[begin, extend, finish]).unwrap(), b"\x02\x02\x01a\x01b");
         assert_eq!(list_after(&[begin, extend]), None);
         assert_eq!(list_after(&[begin, finish]), None);
+    }
+
+    #[test]
+    fn a_patch_keeps_its_bytes_and_counts_only_after_its_base() {
+        let put = &b"\x00\x07\x01\x01\x01\x00\x00\x01k\x01v"[..];
+        let touch = &b"\x07\x07\x02\x01\x01\x00\x00\x01k\x03\x7f\x00\x00\x01\x01"[..];
+        let version_after = |records: &[&[u8]]| {
+            let (mut reader, _) = read(&[]);
+            reader.read_records(&records.concat()).unwrap();
+            assert!(reader.has_patches);
+            reader.entries.find(KeyHash(7), b"k").map(|entry| (entry.version(), entry.whole().into_owned()))
+        };
+        assert_eq!(version_after(&[put, touch]), Some((2, b"v".to_vec())));
+        assert_eq!(version_after(&[touch]), None);
     }
 
     #[test]

@@ -13,6 +13,10 @@ use crate::replica::stored::entries::{Change, deletion_ends};
 use crate::replica::stored::versions::{EARLIEST_TIME, written_at};
 use crate::replica::stored::{Stored, VersionRef};
 
+/// The changes that wait for the disk take at most one of so many parts of the budget, unless that holds no long value.
+const LOG_PARTS_OF_BUDGET: usize = 16;
+const LOG_BYTES_MIN: usize = 20 << 20;
+
 /// The deadlines that were taken while the machine's clock showed an earlier time than the files. The store then cannot know for how
 /// long the cluster was down.
 #[derive(Debug)]
@@ -137,7 +141,8 @@ impl Saving {
         stored.past.has_files = false;
         stored.past.is_loading = false;
         self.saved_revision = None;
-        stored.entries.log.changes_max = log_bytes_max(stored.config.limits.bytes_max);
+        let within_budget = (stored.entries.budget.room() / LOG_PARTS_OF_BUDGET).max(LOG_BYTES_MIN);
+        stored.entries.log.changes_max = log_bytes_max(stored.config.limits.bytes_max).min(within_budget);
         let of_machine = offset_ms(now, time_of_day.as_millis() as u64) as u64;
         stored.entries.log.begin(*self.clock_offset_ms.get_or_insert(of_machine));
     }

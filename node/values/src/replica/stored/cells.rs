@@ -109,6 +109,10 @@ impl Cells {
         self.words.iter().all(|word| *word == 0)
     }
 
+    pub(crate) fn is_among(&self, others: &Self) -> bool {
+        self.words.iter().zip(&others.words).all(|(own, other)| own & !other == 0)
+    }
+
     /// How many cells there are.
     pub fn count(&self) -> u32 {
         self.words.iter().map(|word| word.count_ones()).sum()

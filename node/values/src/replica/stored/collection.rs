@@ -30,6 +30,8 @@ pub const BYTES_MAX: usize = 2_000_000_000;
 
 /// Up to so many elements, a name is found by comparing all, and a scan returns all at once, as in Redis.
 const UNINDEXED_MAX: usize = 128;
+/// A collection with more bytes stays open.
+const SMALL_BYTES_MAX: usize = 4_096;
 const PIECE_BYTES: usize = 32 << 10;
 
 /// What a collection is. Its value begins with this number.
@@ -74,6 +76,16 @@ impl Kind {
 pub fn count_elements(value: &[u8]) -> usize {
     let length = Kind::of(value).and_then(|_| codec::decode_long_prefix(&value[1..]).ok());
     length.map_or(0, |(length, _)| length)
+}
+
+/// Whether a whole value is a collection that stays open once it is used. A small one costs less to copy for each command.
+pub fn is_large(value: &[u8]) -> bool {
+    count_elements(value) > UNINDEXED_MAX || Kind::of(value).is_some() && value.len() > SMALL_BYTES_MAX
+}
+
+/// At most about how much more memory a whole value takes once it is open.
+pub(crate) fn index_bytes_max(value: &[u8]) -> usize {
+    if Kind::of(value).is_some_and(Kind::has_names) { count_elements(value) * ELEMENT_BYTES } else { 0 }
 }
 
 /// A collection. Clones share their elements.

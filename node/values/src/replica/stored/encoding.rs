@@ -5,7 +5,7 @@ use swimring_membership::Instant;
 use swimring_membership::codec::{self, Malformed, Slice};
 use swimring_ring::KeyHash;
 
-use super::entries::Entry;
+use super::entries::{Change, Entry, KeyValue};
 
 /// An item has at most about so many bytes besides its key and value.
 const ITEM_BYTES: usize = 48;
@@ -42,6 +42,12 @@ pub struct Item<'a> {
 impl<'a> Item<'a> {
     pub(crate) fn key_hash(&self) -> KeyHash {
         KeyHash(self.place)
+    }
+
+    /// Its entry, with this key and value.
+    pub(crate) fn to_change(self, content: KeyValue, expires: Option<Instant>) -> Change {
+        let Self { version, writes, copies, is_deleted, .. } = self;
+        Change { place: self.key_hash(), content, version, expires, writes, copies, is_deleted }
     }
 
     /// Whether it has a value that has not expired.

@@ -15,33 +15,44 @@ use smallvec::SmallVec;
 use swimring_membership::Instant;
 use swimring_ring::KeyHash;
 
+#[doc(hidden)]
+pub use self::census::{KeyCount, KeyCounts};
 use self::content::Content;
 pub use self::content::KeyValue;
 pub use self::eviction::Eviction;
 use self::eviction::Uses;
-pub(crate) use self::eviction::{EVICTED_FOR, Evictions, Victim};
+pub(crate) use self::eviction::{EVICTED_FOR, EVICTED_IN_CROWD_FOR, Evictions, Victim};
 pub(crate) use self::expiry::SectionId;
+pub(crate) use self::followers::{Base, Lacked};
 use self::group::Group;
 pub(crate) use self::journal::{JournalStep, LARGE_BYTES_MIN};
-use self::open::Cached;
-pub(crate) use self::open::{Assembled, Base, Edited, Lacked};
+pub(crate) use self::open::{Assembled, Edited};
 #[doc(hidden)]
 pub use self::ranks::rank_of;
+#[cfg(feature = "store")]
+pub(crate) use self::repacking::RepackCursor;
+pub(crate) use self::sums::Room;
+use self::sums::Sums;
+use super::budget::{Budget, ENTRY_BYTES, Level, allocated};
 use super::cells::Layout;
 use super::entity;
 use super::log::Log;
 
+mod census;
 mod content;
 mod eviction;
 mod expiry;
+mod followers;
 mod group;
 mod journal;
 mod large;
-pub(super) mod open;
+mod open;
 mod ranks;
+mod repacking;
 mod saving;
 mod sections;
 mod staging;
+mod sums;
 
 /// The expiry time of an entry that does not expire.
 const NEVER: Instant = Instant::from_nanos(u64::MAX);
@@ -166,6 +177,7 @@ impl Entry {
             self.known_at.rotate_right(1);
             self.known_at[0] = peer;
         }
+        self.forget_patches_if_copied();
     }
 
     /// Notes that another process may not have this version any more.
@@ -195,8 +207,17 @@ impl Entry {
     /// What it counts towards the limit of bytes.
     pub(crate) fn bytes(&self) -> usize {
         match &self.content {
-            Content::Flat(content) => content.bytes(),
             Content::Open(open) => open.bytes(),
+            plain => plain.bytes(),
+        }
+    }
+
+    /// About how much memory it takes.
+    #[doc(hidden)]
+    pub fn memory(&self) -> usize {
+        match &self.content {
+            Content::Open(open) => ENTRY_BYTES + open.memory(),
+            plain => ENTRY_BYTES + allocated(plain.bytes()),
         }
     }
 }
@@ -233,25 +254,6 @@ pub enum Merged {
     Older,
 }
 
-/// How much room a write needs, or an eviction has freed.
-#[derive(Copy, Clone, Debug, Default)]
-pub(crate) struct Room {
-    pub(crate) entries: usize,
-    pub(crate) bytes: usize,
-}
-
-impl Room {
-    /// For a key without a value.
-    pub(crate) fn for_new(content: &KeyValue) -> Self {
-        Self { entries: 1, bytes: content.bytes() }
-    }
-
-    /// For a value that grows.
-    pub(crate) fn for_bytes(bytes: usize) -> Self {
-        Self { entries: 0, bytes }
-    }
-}
-
 /// All entries of a node.
 #[derive(Debug)]
 pub struct Entries {
@@ -260,15 +262,8 @@ pub struct Entries {
     /// When each group has to be looked at for expired entries.
     due: BTreeSet<(Instant, u32)>,
     limits: StoreLimits,
-    /// The numbers of values and of tombstones.
-    live: usize,
-    deleted: usize,
-    /// The bytes of the keys of tombstones.
-    tombstone_bytes: usize,
-    /// The values that expire.
-    expiring: usize,
-    bytes: usize,
-    cached: Cached,
+    pub(crate) budget: Budget,
+    pub(crate) sums: Sums,
     hasher: FixedState,
     uses: Uses,
     /// The highest version of a tombstone that was dropped.
@@ -287,12 +282,8 @@ impl Entries {
             groups,
             due: BTreeSet::new(),
             limits,
-            live: 0,
-            deleted: 0,
-            tombstone_bytes: 0,
-            expiring: 0,
-            bytes: 0,
-            cached: Cached::default(),
+            budget: Budget::UNLIMITED,
+            sums: Sums::default(),
             hasher,
             uses: Uses::default(),
             forgotten: 0,
@@ -302,22 +293,17 @@ impl Entries {
 
     /// How many values there are, including expired ones that have not been removed yet.
     pub fn len(&self) -> usize {
-        self.live
+        self.sums.values.count
     }
 
     /// Whether there are no values.
     pub fn is_empty(&self) -> bool {
-        self.live == 0
+        self.len() == 0
     }
 
     /// How many tombstones there are.
     pub fn deleted(&self) -> usize {
-        self.deleted
-    }
-
-    /// The bytes of the keys of all tombstones.
-    pub(crate) fn tombstone_bytes(&self) -> usize {
-        self.tombstone_bytes
+        self.sums.tombstones.count
     }
 
     /// The most that is kept.
@@ -327,7 +313,7 @@ impl Entries {
 
     /// How many bytes the keys and their values take.
     pub fn bytes(&self) -> usize {
-        self.bytes
+        self.sums.values.bytes
     }
 
     /// A number for a key. It differs between any two keys, for all practical purposes, and between nodes.
@@ -371,7 +357,7 @@ impl Entries {
     pub fn remove_by_number(&mut self, group: usize, number: u64) {
         let position = self.groups[group].position_of(number, &self.hasher);
         if let Some(removed) = position.map(|at| self.groups[group].remove(at, &self.hasher)) {
-            self.count(&removed, -1);
+            self.sums.count(&removed, -1);
             self.log.note_moved(removed);
         }
     }
@@ -430,7 +416,7 @@ impl Entries {
     /// # Errors
     /// If it does not fit, even after all expired entries were removed. Nothing changed then.
     pub fn put(&mut self, now: Instant, change: Change) -> Result<(), Full> {
-        while !self.has_room_for(now, &change, 1) {
+        while !self.has_room_for(now, &change, Level::Clients) {
             if !self.sweep_next(now, |entry| !entry.is_deleted) {
                 return Err(Full);
             }
@@ -457,24 +443,11 @@ impl Entries {
     /// # Errors
     /// If it does not fit into twice the limits: a full node still takes over what others give up.
     pub fn take(&mut self, now: Instant, change: Change) -> Result<(), Full> {
-        if !change.is_deleted && !self.has_room_for(now, &change, 2) {
+        if !self.has_room_to_take(now, &change) {
             return Err(Full);
         }
         self.replace(change);
         Ok(())
-    }
-
-    /// Whether so many more values and bytes fit into a multiple of the limits.
-    pub(crate) fn fits(&self, room: Room, factor: usize) -> bool {
-        self.live + room.entries <= self.limits.entries_max.saturating_mul(factor)
-            && self.bytes + room.bytes <= self.limits.bytes_max.saturating_mul(factor)
-    }
-
-    /// Whether so many more values and bytes fit into one and a half times the limits.
-    pub(crate) fn fits_with_half_reserve(&self, room: Room) -> bool {
-        let StoreLimits { entries_max, bytes_max } = self.limits;
-        self.live + room.entries <= entries_max.saturating_add(entries_max / 2)
-            && self.bytes + room.bytes <= bytes_max.saturating_add(bytes_max / 2)
     }
 
     /// How many values and bytes a new value adds. `None` if it does not grow: that fits even into a node that has taken over more than its
@@ -484,9 +457,13 @@ impl Entries {
         content.bytes().checked_sub(held.bytes()).filter(|more| *more > 0).map(Room::for_bytes)
     }
 
-    fn has_room_for(&self, now: Instant, change: &Change, factor: usize) -> bool {
-        self.fits(Room::for_new(&change.content), factor)
-            || self.growth(now, change.place, &change.content).is_none_or(|growth| self.fits(growth, factor))
+    pub(crate) fn has_room_to_take(&self, now: Instant, change: &Change) -> bool {
+        change.is_deleted || self.has_room_for(now, change, Level::WholeReserve)
+    }
+
+    fn has_room_for(&self, now: Instant, change: &Change, level: Level) -> bool {
+        self.fits(Room::for_new(&change.content), level)
+            || self.growth(now, change.place, &change.content).is_none_or(|growth| self.fits(growth, level))
     }
 
     /// See [`History::forgotten`](super::past::History::forgotten).
@@ -501,39 +478,34 @@ impl Entries {
 
     /// Like [`replace`](Self::replace), for an entry whose collection may be open.
     pub(crate) fn replace_by(&mut self, mut entry: Entry) {
+        let Some((group, at)) = self.position(entry.key_hash, entry.content.key()) else { return self.add(entry) };
+        self.log.replace(Some(&self.groups[group].entries[at]), &mut entry);
+        self.swap(group, at, entry);
+    }
+
+    /// The group of a key, and its position there.
+    fn position(&self, key_hash: KeyHash, key: &[u8]) -> Option<(usize, usize)> {
+        let group = self.group_of(key_hash);
+        Some((group, self.groups[group].position(self.key_number(key), key)?))
+    }
+
+    /// Puts an entry in the place of another one with its key.
+    fn swap(&mut self, group: usize, at: usize, mut entry: Entry) {
         entry.used = self.uses.tick().into();
-        let number = self.layout.group_of(entry.key_hash);
-        let key = entry.content.key();
-        let Some(at) = self.groups[number].position(self.hasher.hash_one(key), key) else { return self.add(entry) };
-        self.log.replace(Some(&self.groups[number].entries[at]), &mut entry);
-        self.count(&entry, 1);
-        let replaced = std::mem::replace(&mut self.groups[number].entries[at], entry);
-        self.count(&replaced, -1);
-        self.cached.restore_key(number, &self.hasher, &self.groups[number].entries[at]);
-        self.note_change(number, at);
+        self.sums.count(&entry, 1);
+        let replaced = std::mem::replace(&mut self.groups[group].entries[at], entry);
+        self.sums.count(&replaced, -1);
+        self.note_change(group, at);
     }
 
     fn add(&mut self, mut entry: Entry) {
-        self.trim_cache(entry.key_hash, entry.content.key());
-        self.count(&entry, 1);
+        entry.used = self.uses.tick().into();
+        self.sums.count(&entry, 1);
         self.log.replace(None, &mut entry);
         let number = self.layout.group_of(entry.key_hash);
         let due = self.groups[number].next_expiry;
         self.groups[number].push(entry, &self.hasher);
         self.schedule(number, due);
-    }
-
-    /// Adds an entry to the sums, or takes it away.
-    fn count(&mut self, entry: &Entry, by: isize) {
-        if entry.is_deleted {
-            self.deleted = self.deleted.wrapping_add_signed(by);
-            self.tombstone_bytes = self.tombstone_bytes.wrapping_add_signed(by * entry.bytes() as isize);
-        } else {
-            self.live = self.live.wrapping_add_signed(by);
-            self.expiring = self.expiring.wrapping_add_signed(if entry.expires == NEVER { 0 } else { by });
-            self.bytes = self.bytes.wrapping_add_signed(by * entry.bytes() as isize);
-            self.cached.count(self.layout.group_of(entry.key_hash), &self.hasher, entry, by);
-        }
     }
 
     /// Keeps only those entries of a group for which `keep` holds.
@@ -545,7 +517,7 @@ impl Entries {
                 at += 1;
             } else {
                 let removed = self.groups[group].remove(at, &self.hasher);
-                self.count(&removed, -1);
+                self.sums.count(&removed, -1);
                 self.log.remove(removed.key_hash, removed.content.key());
             }
         }

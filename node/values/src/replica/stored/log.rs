@@ -13,8 +13,7 @@ use self::drafts::Generation;
 use super::GROUPS_LOG2;
 use super::collection::Kind;
 use super::encoding::{Item, encode};
-use super::entries::Entry;
-use super::entries::open::Base;
+use super::entries::{Base, Entry};
 use super::past::History;
 use super::positions::PositionNote;
 
@@ -60,6 +59,8 @@ pub(crate) enum Record<'a> {
         #[serde(borrow)]
         item: Item<'a>,
     },
+    /// A new version of a plain value. The value is its [patch](super::patch). 0.1.5 refuses files with this record.
+    Patch(#[serde(borrow)] Item<'a>, Base),
 }
 
 /// What the node knew when it wrote the records before.
@@ -105,6 +106,10 @@ pub(crate) struct Log {
     pub(crate) has_positions: bool,
     /// While there is a gap: how many groups are rewritten. Changes of the others would not follow from their positions in the files.
     pub(crate) mended_groups: u64,
+    /// Whether no release that refuses [`Record::Patch`] is expected to read the files.
+    pub(crate) takes_patches: bool,
+    /// The length of the last batch, which may still be on its way to the disk.
+    taken_bytes: usize,
     pub(crate) omits_removals: bool,
     /// Whether a removal was omitted since the last batch.
     pub(crate) has_omitted: bool,
@@ -132,6 +137,7 @@ impl Log {
         *self = Self {
             has_gap: true,
             has_positions: self.has_positions,
+            takes_patches: self.takes_patches,
             omits_removals: self.omits_removals,
             changes_max: self.changes_max,
             ..Self::default()
@@ -144,6 +150,11 @@ impl Log {
 
     pub(crate) fn len(&self) -> usize {
         self.bytes.len()
+    }
+
+    /// A batch exists twice while it is written: as records, and as blocks.
+    pub(crate) fn memory(&self) -> usize {
+        self.len() + 2 * self.taken_bytes
     }
 
     /// The bytes that count towards [`changes_max`](Self::changes_max).
@@ -181,6 +192,15 @@ impl Log {
     pub(super) fn edit(&mut self, entry: &Entry, base: Base, edits: &[u8]) {
         if let Some(offset) = self.clock_offset_ms {
             self.push(entry.place(), &Record::Edit(item(entry, edits, offset), base));
+        }
+    }
+
+    pub(super) fn patch(&mut self, entry: &Entry, base: Base, patch: &[u8]) {
+        match self.clock_offset_ms {
+            Some(offset) if self.takes_patches && !self.defers => {
+                self.push(entry.place(), &Record::Patch(item(entry, patch, offset), base));
+            }
+            _ => self.put(entry),
         }
     }
 
@@ -271,6 +291,7 @@ impl Log {
     /// Takes all records.
     pub(crate) fn take(&mut self) -> Records {
         self.rewritten_bytes = 0;
+        self.taken_bytes = self.len();
         let room = Vec::with_capacity((self.len() + self.len() / 4).min(ROOM_BYTES_MAX));
         Records { bytes: std::mem::replace(&mut self.bytes, room), ends: std::mem::take(&mut self.ends) }
     }

@@ -29,7 +29,7 @@ impl<W> Stored<W> {
 
     /// Removes some expired entries. Returns false if there are none. `is_needed`: whether a lost member needs the tombstone of an entry.
     pub(crate) fn sweep(&mut self, now: Instant, is_needed: impl Fn(&Entry) -> bool) -> bool {
-        let has_room = self.entries.deleted() <= self.entries.limits().entries_max;
+        let has_room = self.entries.has_room_for_tombstones();
         let time = self.time(now);
         let lately = time.saturating_sub(SURPLUS_AGE_MAX.as_nanos() as u64)..=time;
         self.entries.sweep_next(now, |entry| {

@@ -49,6 +49,7 @@ pub(crate) struct PresentMember {
     pub(crate) knows_lineage: bool,
     pub(crate) has_transfers: bool,
     pub(crate) has_queues: bool,
+    pub(crate) has_patches: bool,
 }
 
 #[derive(Debug)]
@@ -102,6 +103,7 @@ impl PresentMember {
             knows_lineage: shares(Formats::LINEAGE),
             has_transfers: shares(Formats::TRANSFERS),
             has_queues: shares(Formats::QUEUES),
+            has_patches: shares(Formats::PATCHES),
         }
     }
 }
@@ -158,6 +160,14 @@ impl ClusterView {
 
     pub(crate) fn has_queues(&self) -> bool {
         self.present().all(|member| member.has_queues)
+    }
+
+    pub(crate) fn has_patches(&self) -> bool {
+        self.present().all(|member| member.has_patches)
+    }
+
+    pub(crate) fn takes_patches(&self, process: Instance) -> bool {
+        self.others.get(&process.node).is_some_and(|other| other.process == process && other.has_patches)
     }
 
     pub(crate) fn is_owner(&self, node: NodeId) -> bool {

@@ -1,4 +1,4 @@
-//! What the copy of a large collection is sent.
+//! What the copy of a large collection or value is sent.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use crate::replica::stored::cells::{Cells, Layout};
 use crate::replica::stored::collection::{Collection, Edit, Kind, encode_edits};
 use crate::replica::stored::entries::{KeyValue, StoreLimits};
 use crate::replica::stored::view::ClusterView;
-use crate::replica::{Replica, RequestOutcome, StoreConfig, WriteOptions};
+use crate::replica::{Basis, Replica, RequestOutcome, StoreConfig, WriteOptions};
 
 const KEY: &[u8] = b"list";
 const ELEMENTS: usize = 1_000;
@@ -59,6 +59,7 @@ impl Pair {
             });
             for other in view.others.values_mut() {
                 other.has_collections = takes_edits;
+                other.has_patches = takes_edits;
             }
             store.follow(now, view);
             store
@@ -103,6 +104,20 @@ impl Pair {
             let edits = encode_edits([Edit::Insert(1, Slice(element))]);
             self.stores[0].edit(self.now, self.key_hash, KEY, &edits, OPTIONS).expect("it fits");
         }
+        self.copy(lost)
+    }
+
+    /// Appends twice to a string. Returns how many bytes bring the copy up to date.
+    fn append(&mut self, lost: usize) -> usize {
+        for _ in 0..2 {
+            let held = self.stores[0].get(self.now, self.key_hash, KEY).expect("it exists");
+            let longer = KeyValue::new(KEY, &[held.content().value(), b"line"].concat());
+            self.stores[0].write(self.now, self.key_hash, longer, OPTIONS, Basis::EarlierValue).expect("it fits");
+        }
+        self.copy(lost)
+    }
+
+    fn copy(&mut self, lost: usize) -> usize {
         let bytes = self.exchange(lost);
         let [owned, copied] = self
             .stores
@@ -121,7 +136,16 @@ fn a_copy_gets_only_the_edits_unless_it_has_missed_some() {
 }
 
 #[test]
+fn a_copy_gets_only_the_patches_unless_it_has_missed_some_and_the_owner_forgets_them() {
+    let mut pair = Pair::new(true);
+    let sent = [0, 0, 1, 0, 0].map(|lost| pair.append(lost));
+    assert!(sent[0] < 100 && sent[1] < 100 && sent[2] > ELEMENTS && sent[4] < 100, "{sent:?}");
+    assert!(!pair.stores[0].get(pair.now, pair.key_hash, KEY).unwrap().has_followers());
+}
+
+#[test]
 fn a_node_of_an_earlier_release_gets_whole_values() {
     let mut pair = Pair::new(false);
     assert!([0, 0].iter().all(|lost| pair.push(*lost) > ELEMENTS));
+    assert!(Pair::new(false).append(0) > ELEMENTS);
 }

@@ -12,6 +12,8 @@ use super::message::{Change, Listed, Listing, PrefillState, Request};
 use super::{Priority, SILENCE_MAX, Share, Transfers};
 use crate::replica::stored::Stored;
 use crate::replica::stored::arcs::GROUPS;
+use crate::replica::stored::budget::Level;
+use crate::replica::stored::entries::Room;
 use crate::replica::stored::view::ClusterView;
 
 /// Most sources that are scanned at once.
@@ -50,7 +52,9 @@ impl Transfers {
     }
 
     pub(super) fn poll_scan<W>(&mut self, now: Instant, stored: &Stored<W>) -> Option<(Instance, Request)> {
-        let has_room = stored.entries.fits_with_half_reserve(self.staging.size());
+        // The budget is charged with the staged entries already.
+        let has_room = stored.entries.fits_limits(self.staging.size(), Level::HalfReserve)
+            && stored.entries.fits_budget(Room::default(), Level::HalfReserve);
         for (source, scan) in self.scans.0.iter_mut().filter(|(_, scan)| !scan.is_done).take(SCANNED_MAX) {
             let is_pulling = scan.suppliers.iter().any(|supplier| self.pulls.has_work_at(*supplier));
             if scan.next_group.is_none() && !is_pulling {

@@ -53,6 +53,10 @@ impl Staging {
         self.0.as_ref().map_or_else(Room::default, |staged| Room { entries: staged.len(), bytes: staged.bytes() })
     }
 
+    pub(crate) fn memory(&self) -> usize {
+        self.0.as_ref().map_or(0, |staged| staged.sums.memory())
+    }
+
     /// The entries in a scope. A staged one hides the stored one of its key.
     pub(super) fn over_stored<'a, W>(
         &'a self,

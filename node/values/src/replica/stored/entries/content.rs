@@ -4,6 +4,7 @@ use std::ops::Deref;
 
 use bytes::Bytes;
 
+use super::followers::Patched;
 use super::open::Open;
 
 /// A key and its value, in one piece of memory.
@@ -75,6 +76,7 @@ fn key_bytes(length: usize) -> u16 {
 #[derive(Debug)]
 pub(super) enum Content {
     Flat(KeyValue),
+    Patched(Box<Patched>),
     Open(Box<Open>),
 }
 
@@ -84,6 +86,7 @@ impl Deref for Content {
     fn deref(&self) -> &KeyValue {
         match self {
             Self::Flat(content) => content,
+            Self::Patched(patched) => &patched.content,
             Self::Open(open) => &open.head,
         }
     }

@@ -71,8 +71,8 @@ impl Entries {
     pub(crate) fn victim(&self, policy: Eviction, cursor: &mut usize, is_own: impl Fn(&Entry) -> bool) -> Victim<'_> {
         let candidates = match policy {
             Eviction::None => 0,
-            Eviction::AllKeysLru => self.live,
-            Eviction::VolatileLru | Eviction::VolatileTtl => self.expiring,
+            Eviction::AllKeysLru => self.len(),
+            Eviction::VolatileLru | Eviction::VolatileTtl => self.sums.expiring,
         };
         if candidates == 0 {
             return Victim::None;
@@ -124,6 +124,8 @@ fn sample(group: &Group, policy: Eviction, seed: u32) -> impl Iterator<Item = &E
 
 /// How long the tombstone of an evicted value is kept while tombstones take much memory. It reaches the copies far sooner.
 pub(crate) const EVICTED_FOR: Duration = Duration::from_secs(5);
+/// The same while they crowd out the values. Writes wait for their copies, so even a busy link is not that far behind.
+pub(crate) const EVICTED_IN_CROWD_FOR: Duration = Duration::from_millis(250);
 
 /// How a store evicts values.
 #[derive(Debug, Default)]

@@ -59,7 +59,7 @@ impl Entries {
     fn drop_expired(&mut self, group: usize, at: usize) {
         let removed = self.groups[group].remove(at, &self.hasher);
         self.forgotten = self.forgotten.max(written_at(removed.version));
-        self.count(&removed, -1);
+        self.sums.count(&removed, -1);
         self.log.remove_expired(&removed);
     }
 
@@ -69,10 +69,10 @@ impl Entries {
             entry.expires = now + TOMBSTONE_LIFETIME;
         } else {
             let tombstone = entry.to_tombstone(now);
-            self.count(&tombstone, 1);
+            self.sums.count(&tombstone, 1);
             self.log.put(&tombstone);
             let value = std::mem::replace(&mut self.groups[group].entries[at], tombstone);
-            self.count(&value, -1);
+            self.sums.count(&value, -1);
         }
         self.groups[group].note_expiry(at);
     }

@@ -176,6 +176,17 @@ impl Group {
         self.end_sweep(hasher);
     }
 
+    /// Moves an ordinary group into allocations without spare capacity.
+    pub(super) fn repack(&mut self, hasher: &FixedState) {
+        if self.large.is_none() {
+            let mut entries = Vec::with_capacity(self.entries.len());
+            entries.append(&mut self.entries);
+            self.index.shrink_to_fit(|at| hasher.hash_one(entries[*at as usize].content.key()));
+            self.index = self.index.clone();
+            self.entries = entries;
+        }
+    }
+
     /// Gives memory back once most entries are gone.
     pub(super) fn shrink(&mut self, hasher: &FixedState) {
         if self.entries.len() <= ORDINARY_ENTRIES_MAX / 2 {

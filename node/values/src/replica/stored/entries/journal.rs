@@ -38,6 +38,11 @@ impl Journal {
         }
     }
 
+    /// About how much memory it takes.
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     /// `None` if it does not reach back to that version.
     pub(super) fn since(&self, earlier: Base) -> Option<VecDeque<JournalStep>> {
         let first = self.steps.iter().rposition(|(base, _)| *base == earlier)?;

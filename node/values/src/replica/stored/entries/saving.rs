@@ -92,7 +92,7 @@ impl Entries {
         let Group { entries, next_expiry, .. } = std::mem::take(&mut self.groups[group]);
         self.schedule(group, next_expiry);
         let change = |entry: Entry| {
-            self.count(&entry, -1);
+            self.sums.count(&entry, -1);
             entry.into_change()
         };
         entries.into_iter().map(change).collect()

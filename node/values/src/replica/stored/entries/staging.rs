@@ -11,6 +11,7 @@ impl Entry {
         let Self { key_hash, version, writes, copies, is_deleted, .. } = self;
         let content = match self.content {
             Content::Flat(content) => content,
+            Content::Patched(patched) => patched.content,
             Content::Open(_) => KeyValue::new(self.content.key(), &self.whole()),
         };
         Change { place: key_hash, content, version, expires, writes, copies, is_deleted }
@@ -25,7 +26,7 @@ impl Entries {
         if held.entries.is_empty() {
             held.shrink(&self.hasher);
         }
-        self.count(&taken, -1);
+        self.sums.count(&taken, -1);
         Some(taken)
     }
 

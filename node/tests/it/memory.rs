@@ -1,0 +1,99 @@
+//! A node keeps its memory budget, and tells what takes the memory.
+
+use crate::harness::redis::{Answer, REDIS, RedisClient, talk};
+use crate::harness::{Node, Testbed, wait_until};
+
+fn number_in_info(node: &Node, name: &str) -> u64 {
+    let info = talk(node, "INFO memory");
+    let number = info.split(' ').find_map(|field| field.strip_prefix(name)?.strip_prefix(':')?.parse().ok());
+    number.unwrap_or_else(|| panic!("{name} is not in {info}"))
+}
+
+#[test]
+fn a_node_that_clients_overfill_refuses_them_within_its_budget_and_says_so() {
+    const BUDGET: u64 = 160 << 20;
+    let testbed = Testbed::new();
+    let [a] = testbed.cluster(&[REDIS, &["--memory", "160MiB"]].concat());
+    let mut client = RedisClient::of(&a);
+    let value = "v".repeat(100_000);
+    let is_refused = |number: &u64| client.ask(&["SET", &number.to_string(), &value]).starts_with("-OOM");
+    let stored = (0..BUDGET / 100_000).find(is_refused).expect("the budget holds");
+    assert!(stored > 300, "{stored}");
+    assert_eq!(number_in_info(&a, "mem_budget"), BUDGET);
+    assert!(number_in_info(&a, "mem_values") >= stored * 100_000);
+    #[cfg(target_os = "linux")]
+    assert!(number_in_info(&a, "used_memory_rss") < BUDGET);
+    assert!(a.ask(&["status"]).1.contains("% full"));
+
+    assert_eq!(talk(&a, "FLUSHALL"), "+OK");
+    assert_eq!(talk(&a, "DBSIZE"), ":0");
+}
+
+#[test]
+fn the_memory_that_short_values_have_freed_takes_long_ones() {
+    let testbed = Testbed::new();
+    let [a] = testbed.cluster(&[REDIS, &["--memory", "128MiB"]].concat());
+    let mut client = RedisClient::of(&a);
+    let short = "s".repeat(4_000);
+    let is_refused = |number: &usize| client.ask(&["SET", &number.to_string(), &short]).starts_with("-OOM");
+    let stored = (0..100_000).find(is_refused).expect("the budget holds");
+    let deleted = (0..stored).filter(|number| number % 4 > 0).map(|number| number.to_string());
+    client.call(&Vec::from_iter(["DEL".to_owned()].into_iter().chain(deleted)));
+    let long = "l".repeat(40_000);
+    for number in 0..stored / 30 {
+        wait_until("the node has room", || client.ask(&["SET", &format!("long{number}"), &long]) == "+OK");
+    }
+}
+
+#[test]
+fn clients_whose_long_commands_exceed_the_budget_together_take_turns() {
+    let testbed = Testbed::new();
+    let [a] = testbed.cluster(&[REDIS, &["--memory", "128MiB"]].concat());
+    let value = "v".repeat(2 << 20);
+    std::thread::scope(|scope| {
+        for _ in 0..40 {
+            scope.spawn(|| {
+                let mut client = RedisClient::of(&a);
+                assert_eq!(client.ask(&["SET", "page", &value]), "+OK");
+            });
+        }
+    });
+}
+
+#[test]
+fn an_operator_finds_the_largest_keys_and_tags_and_a_bundle_names_none() {
+    let testbed = Testbed::new();
+    let [a] = testbed.cluster(REDIS);
+    let mut client = RedisClient::of(&a);
+    client.ask(&["RPUSH", "forgotten\x1b", &"x".repeat(50_000)]);
+    talk(&a, "MSET {cart}a 1 {cart}b 2 short 3");
+    let usage = client.call(&["MEMORY", "USAGE", "forgotten\x1b", "SAMPLES", "0"]).number();
+    assert!(usage.is_some_and(|bytes| (50_000..70_000).contains(&bytes)), "{usage:?}");
+    assert_eq!(talk(&a, "MEMORY USAGE none"), "$-1");
+
+    let largest = &a.json(&["data"])["largest"];
+    assert_eq!(largest["keys"][0]["bytes"].as_i64(), usage);
+    assert_eq!([&largest["tags"][0]["name"], &largest["tags"][0]["of"]], ["cart", "redis 0"]);
+    assert!(a.stdout(&["data"]).contains(r#""forgotten\u{1b}" (redis 0)"#));
+    assert!(!a.stdout(&["bundle"]).contains("forgotten"));
+}
+
+#[test]
+fn sets_are_intersected_and_subtracted_with_and_without_a_common_tag() {
+    let testbed = Testbed::new();
+    let [a, _b] = testbed.cluster(REDIS);
+    let mut client = RedisClient::of(&a);
+    for prefix in ["", "{tag}"] {
+        let [all, even, few, none] = ["all", "even", "few", "none"].map(|name| format!("{prefix}{name}"));
+        for (key, step) in [(&all, 1), (&even, 2), (&few, 501)] {
+            let members = (0..2_000).step_by(step).map(|number: usize| number.to_string());
+            client.call(&Vec::from_iter(["SADD".into(), key.clone()].into_iter().chain(members)));
+        }
+        assert_eq!(client.call(&["sinter", &all, &few, &even]).texts(), ["0", "1002"]);
+        assert_eq!(client.call(&["SDIFF", &few, &even, &none]).texts(), ["1503", "501"]);
+        assert_eq!(client.call(&["SDIFF", &all, &even, &few]).texts().len(), 998);
+        assert_eq!(client.call(&["SINTER", &all, &none]), Answer::Array(Vec::new()));
+        client.call(&["SET", &none, "text"]);
+        assert!(client.ask(&["SINTER", &all, &none]).starts_with("-WRONGTYPE"));
+    }
+}

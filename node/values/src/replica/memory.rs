@@ -1,0 +1,63 @@
+//! What takes the memory of a replica, and how full that makes it.
+
+use swimring_proto::member_report::MemoryUse;
+
+use super::Replica;
+use super::stored::budget::{Budget, Level};
+use super::stored::entries::StoreLimits;
+
+impl<W> Replica<W> {
+    pub(crate) fn set_budget(&mut self, budget: Budget) {
+        self.stored.entries.budget = budget;
+    }
+
+    /// See [`Budget::keep_room_for_takeover`].
+    pub(crate) fn keep_room_for_takeover(&mut self, growth: f64) {
+        self.stored.entries.budget.keep_room_for_takeover(growth);
+    }
+
+    /// Charges the budget with all that is not an entry. The buffers of clients have their own part of it.
+    pub(crate) fn follow_memory(&mut self, connection_bytes: usize, resident_bytes: Option<usize>) {
+        let other_bytes = self.log_bytes() + self.transfer_bytes() + connection_bytes;
+        let entries = &mut self.stored.entries;
+        entries.budget.follow(entries.sums.memory(), other_bytes, resident_bytes);
+    }
+
+    /// The changes that wait for the disk or for replicas.
+    fn log_bytes(&self) -> usize {
+        self.stored.entries.log.memory() + self.mode.epochs().map_or(0, |epochs| epochs.backlog_bytes())
+    }
+
+    fn transfer_bytes(&self) -> usize {
+        self.mode.transfers().staging.memory()
+    }
+
+    /// Without what only its node knows.
+    pub(crate) fn memory_use(&self) -> MemoryUse {
+        let entries = &self.stored.entries;
+        let percent = 100.0 * entries.sums.memory() as f64 / entries.budget.limit(Level::Clients).max(1) as f64;
+        MemoryUse {
+            budget: entries.budget.bytes().map(|bytes| bytes as u64),
+            fill_percent: entries.budget.bytes().map(|_| percent.min(999.0) as u16),
+            values: entries.sums.values.memory as u64,
+            tombstones: entries.sums.tombstones.memory as u64,
+            logs: self.log_bytes() as u64,
+            transfers: self.transfer_bytes() as u64,
+            ..MemoryUse::default()
+        }
+    }
+
+    /// The limits, lowered to what fits into the budget if further values are like the present ones. Alerts and clients
+    /// compare the bytes of a store with this.
+    pub(crate) fn effective_limits(&self) -> StoreLimits {
+        let entries = &self.stored.entries;
+        let limits = entries.limits();
+        let values = entries.sums.values;
+        let memory_max = entries.budget.usual_limit(Level::Clients).saturating_sub(entries.sums.tombstones.memory);
+        if entries.budget.bytes().is_none() {
+            return limits;
+        }
+        let payload_share = if values.memory == 0 { 1.0 } else { values.bytes as f64 / values.memory as f64 };
+        StoreLimits { bytes_max: limits.bytes_max.min((memory_max as f64 * payload_share) as usize), ..limits }
+    }
+}

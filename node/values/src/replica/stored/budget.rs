@@ -1,0 +1,179 @@
+//! The memory that a store may take, and how it is divided.
+//!
+//! ```text
+//! 0 %                                 80 %          90 %                  100 %
+//! | entries, tombstones, logs, transfers |  replicas  |  buffers of clients  |
+//! ```
+
+/// The program, its threads, its ring and its connections to other nodes.
+const PROCESS_BYTES: usize = 48 << 20;
+/// Uncounted memory lowers the limits only beyond this part of the budget.
+const TOLERATED_PERCENT: usize = 5;
+/// An entry besides its key and value: its place in its group and in the index, and their spare capacity.
+pub(crate) const ENTRY_BYTES: usize = 128;
+/// From this length on, a value has its own pages.
+const PAGES_FROM: usize = 128 << 10;
+const PAGE_BYTES: usize = 4 << 10;
+
+/// How full a store may get by a change.
+#[derive(Copy, Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Level {
+    /// The writes of clients stop here, or evict other values.
+    Clients,
+    /// For deliveries, which free their senders, and for prefills.
+    HalfReserve,
+    /// For what other nodes have accepted, and for timers and the steps of effects.
+    WholeReserve,
+}
+
+impl Level {
+    /// The most entries or bytes at this level, if the store is configured for `limit`.
+    pub(crate) fn of_limit(self, limit: usize) -> usize {
+        match self {
+            Self::Clients => limit,
+            Self::HalfReserve => limit.saturating_add(limit / 2),
+            Self::WholeReserve => limit.saturating_mul(2),
+        }
+    }
+
+    fn percent_of_budget(self) -> usize {
+        match self {
+            Self::Clients => 80,
+            Self::HalfReserve => 85,
+            Self::WholeReserve => 90,
+        }
+    }
+}
+
+/// A limit for all memory of a store.
+#[derive(Copy, Clone, PartialEq, Debug)]
+pub(crate) struct Budget {
+    /// As the operator has set it.
+    bytes: usize,
+    /// Whether `bytes` is for the whole process, and not for the store's part of an application.
+    covers_process: bool,
+    /// By this factor the store would grow if it could not refuse the replicas of a member that crashes.
+    takeover_growth: f64,
+    /// What the store has counted besides its entries.
+    other_bytes: usize,
+    /// What the process has beyond all that is counted.
+    uncounted_bytes: usize,
+}
+
+impl Budget {
+    pub(crate) const UNLIMITED: Self = Self::of_store(usize::MAX);
+
+    pub(crate) const fn of_store(bytes: usize) -> Self {
+        Self { bytes, covers_process: false, takeover_growth: 1.0, other_bytes: 0, uncounted_bytes: 0 }
+    }
+
+    pub(crate) const fn of_process(bytes: usize) -> Self {
+        Self { covers_process: true, ..Self::of_store(bytes) }
+    }
+
+    /// `None`: there is no limit.
+    pub(crate) fn bytes(self) -> Option<usize> {
+        Some(self.bytes).filter(|bytes| *bytes < usize::MAX)
+    }
+
+    pub(crate) fn covers_process(self) -> bool {
+        self.covers_process
+    }
+
+    /// What is left for the store. That is never nothing, because a store without room is of no use.
+    pub(crate) fn room(self) -> usize {
+        if self.covers_process { self.bytes.saturating_sub(PROCESS_BYTES).max(self.bytes / 4) } else { self.bytes }
+    }
+
+    fn percent(self, percent: usize) -> usize {
+        self.room() / 100 * percent
+    }
+
+    /// The most bytes in the buffers of all clients.
+    pub(crate) fn client_bytes_max(self) -> usize {
+        self.percent(100 - Level::WholeReserve.percent_of_budget())
+    }
+
+    /// A larger write would not fit even if a cache evicted all its values for it.
+    pub(crate) fn largest_write(self) -> usize {
+        self.percent(Level::Clients.percent_of_budget())
+    }
+
+    /// The most memory that entries may take, unless room is kept for a takeover.
+    pub(crate) fn usual_limit(self, level: Level) -> usize {
+        let excess = self.uncounted_bytes.saturating_sub(self.percent(TOLERATED_PERCENT));
+        self.percent(level.percent_of_budget()).saturating_sub(self.other_bytes + excess)
+    }
+
+    /// The most memory that entries may take.
+    pub(crate) fn limit(self, level: Level) -> usize {
+        let after_takeover = self.usual_limit(Level::WholeReserve);
+        match level {
+            Level::Clients => self.usual_limit(level).min((after_takeover as f64 / self.takeover_growth) as usize),
+            Level::HalfReserve | Level::WholeReserve => self.usual_limit(level),
+        }
+    }
+
+    pub(crate) fn keep_room_for_takeover(&mut self, growth: f64) {
+        self.takeover_growth = growth;
+    }
+
+    /// Notes what the store has counted, and what the process really has. The allocator may keep memory of removed values.
+    pub(crate) fn follow(&mut self, entry_bytes: usize, other_bytes: usize, resident_bytes: Option<usize>) {
+        let counted = self.bytes - self.room() + entry_bytes + other_bytes;
+        let resident = resident_bytes.filter(|_| self.covers_process).unwrap_or(0);
+        self.other_bytes = other_bytes;
+        self.uncounted_bytes = resident.saturating_sub(counted);
+    }
+
+    /// Whether so much is uncounted that it keeps clients from writing, or soon will.
+    pub(crate) fn lacks_uncounted_memory(self, entry_bytes: usize) -> bool {
+        let tolerated = self.percent(TOLERATED_PERCENT);
+        self.uncounted_bytes > tolerated && entry_bytes + 2 * tolerated > self.limit(Level::Clients)
+    }
+}
+
+/// The memory that an allocator takes for so many bytes. Its sizes have four steps from one power of two to the next.
+pub(crate) fn allocated(bytes: usize) -> usize {
+    let step = if bytes >= PAGES_FROM { PAGE_BYTES } else { (bytes.next_power_of_two() / 8).max(16) };
+    (bytes + step - 1) & !(step - 1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ROOM: usize = 1_000 << 20;
+
+    fn percent_at(budget: Budget, level: Level) -> usize {
+        (budget.limit(level) as f64 / ROOM as f64 * 100.0).round() as usize
+    }
+
+    #[test]
+    fn clients_stop_so_early_that_a_takeover_fits() {
+        let mut budget = Budget::of_store(ROOM);
+        for (growth, expected) in [(1.0, 80), (1.1, 80), (1.25, 72), (1.5, 60)] {
+            budget.keep_room_for_takeover(growth);
+            assert_eq!([Level::Clients, Level::WholeReserve].map(|level| percent_at(budget, level)), [expected, 90]);
+        }
+    }
+
+    #[test]
+    fn resident_memory_that_nothing_explains_lowers_the_limits_of_a_process_only() {
+        let resident = Some(PROCESS_BYTES + ROOM / 2);
+        let mut of_process = Budget::of_process(PROCESS_BYTES + ROOM);
+        let mut of_store = Budget::of_store(ROOM);
+        for budget in [&mut of_process, &mut of_store] {
+            budget.follow(ROOM / 10, 0, resident);
+        }
+        assert_eq!([of_process, of_store].map(|budget| percent_at(budget, Level::Clients)), [45, 80]);
+        of_process.follow(ROOM / 2, ROOM / 100, resident);
+        assert_eq!(percent_at(of_process, Level::Clients), 79);
+    }
+
+    #[test]
+    fn allocations_are_rounded_up() {
+        assert_eq!([0, 35, 128, 129, 2_019, 2_049].map(allocated), [0, 48, 128, 160, 2_048, 2_560]);
+        assert_eq!(allocated(PAGES_FROM + 1), PAGES_FROM + PAGE_BYTES);
+    }
+}

@@ -1,0 +1,119 @@
+//! What all entries add up to, and whether more of them fit.
+
+use super::census::Census;
+use super::{Entries, Entry, KeyValue, NEVER};
+use crate::replica::stored::budget::{ENTRY_BYTES, Level};
+
+/// How much room a write needs, or an eviction has freed.
+#[derive(Copy, Clone, Debug, Default)]
+pub(crate) struct Room {
+    pub(crate) entries: usize,
+    pub(crate) bytes: usize,
+}
+
+impl Room {
+    /// For a key without a value.
+    pub(crate) fn for_new(content: &KeyValue) -> Self {
+        Self { entries: 1, bytes: content.bytes() }
+    }
+
+    /// For a value that grows.
+    pub(crate) fn for_bytes(bytes: usize) -> Self {
+        Self { entries: 0, bytes }
+    }
+
+    pub(crate) fn memory(self) -> usize {
+        self.entries * ENTRY_BYTES + self.bytes
+    }
+}
+
+/// The sums of the values, or of the tombstones.
+#[derive(Copy, Clone, Debug, Default)]
+pub(crate) struct Sum {
+    pub(crate) count: usize,
+    /// See [`Entry::bytes`].
+    pub(crate) bytes: usize,
+    /// See [`Entry::memory`].
+    pub(crate) memory: usize,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Sums {
+    pub(crate) values: Sum,
+    /// Receipts are tombstones too.
+    pub(crate) tombstones: Sum,
+    /// The values that expire.
+    pub(super) expiring: usize,
+    /// Of the plain values and tombstones that were removed or replaced since the last [repacking](super::repacking).
+    pub(super) freed_memory: usize,
+    /// `None` until a client asks for the number of keys.
+    pub(super) census: Option<Box<Census>>,
+}
+
+impl Sums {
+    /// Adds an entry, or takes it away.
+    pub(super) fn count(&mut self, entry: &Entry, by: isize) {
+        let sum = if entry.is_deleted { &mut self.tombstones } else { &mut self.values };
+        sum.count = sum.count.wrapping_add_signed(by);
+        sum.bytes = sum.bytes.wrapping_add_signed(by * entry.bytes() as isize);
+        let memory = entry.memory();
+        sum.memory = sum.memory.wrapping_add_signed(by * memory as isize);
+        if by < 0 && entry.collection().is_none() {
+            self.freed_memory = self.freed_memory.saturating_add(memory);
+        }
+        if !entry.is_deleted && entry.expires != NEVER {
+            self.expiring = self.expiring.wrapping_add_signed(by);
+        }
+        if let Some(census) = &mut self.census {
+            census.count(entry, by);
+        }
+    }
+
+    pub(crate) fn memory(&self) -> usize {
+        self.values.memory + self.tombstones.memory
+    }
+}
+
+impl Entries {
+    /// Whether so many more values and bytes fit.
+    pub(crate) fn fits(&self, room: Room, level: Level) -> bool {
+        self.fits_limits(room, level) && self.fits_budget(room, level)
+    }
+
+    pub(crate) fn fits_limits(&self, room: Room, level: Level) -> bool {
+        let values = self.sums.values;
+        values.count + room.entries <= level.of_limit(self.limits.entries_max)
+            && values.bytes + room.bytes <= level.of_limit(self.limits.bytes_max)
+    }
+
+    pub(crate) fn fits_budget(&self, room: Room, level: Level) -> bool {
+        self.sums.memory() + room.memory() <= self.budget.limit(level)
+    }
+
+    /// Whether tombstones take more than one of so many parts of the budget.
+    fn tombstones_exceed(&self, parts: usize) -> bool {
+        self.sums.tombstones.memory > self.budget.room() / parts
+    }
+
+    /// Whether receipts and evictions have to leave the rest of the room for tombstones to deletions.
+    pub(crate) fn has_many_tombstones(&self) -> bool {
+        let Sum { count, memory, .. } = self.sums.tombstones;
+        count > self.limits.entries_max / 2 || memory > self.limits.bytes_max / 4 || self.tombstones_exceed(16)
+    }
+
+    /// Whether tombstones displace so many values that evicting these would only make more tombstones.
+    pub(crate) fn is_crowded_by_tombstones(&self) -> bool {
+        self.tombstones_exceed(8)
+    }
+
+    /// If not, expired values leave none, and tombstones end even while a missing member needs them.
+    pub(crate) fn has_room_for_tombstones(&self) -> bool {
+        self.sums.tombstones.count <= self.limits.entries_max && !self.tombstones_exceed(4)
+    }
+
+    /// A full store takes pops, which free memory, unless their receipts have used up its reserve.
+    #[doc(hidden)]
+    pub fn has_room_for_receipts(&self) -> bool {
+        !self.tombstones_exceed(16) || self.fits_budget(Room::default(), Level::WholeReserve)
+    }
+}

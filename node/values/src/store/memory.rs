@@ -1,0 +1,116 @@
+//! Keeps the budget of a store up to date with what only its node knows: its clients, and the memory of its process.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use swimring_membership::{Instant, NodeId};
+use swimring_proto::member_report::MemoryUse;
+use swimring_proto::reserve::growth_without_largest;
+use swimring_ring::Ring;
+
+use super::{Held, Replica, Store};
+use crate::replica::stored::budget::{Budget, ENTRY_BYTES};
+use crate::replica::stored::entries::StoreLimits;
+use crate::replica::stored::view::Chosen;
+
+/// A busy store measures so often. Meanwhile, it counts its entries.
+const MEASURED_EVERY: Duration = Duration::from_millis(10);
+/// An idle connection with its task.
+const CONNECTION_BYTES: usize = 8 << 10;
+
+/// The memory that the clients of a store take.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct ClientMemory {
+    /// How many are connected.
+    pub connections: AtomicUsize,
+    /// Long commands that are arriving, and replies that are not sent yet.
+    pub buffer_bytes: AtomicUsize,
+}
+
+impl ClientMemory {
+    fn connection_bytes(&self) -> usize {
+        self.connections.load(Relaxed) * CONNECTION_BYTES
+    }
+}
+
+/// Limits that a store with this budget never reaches.
+pub(super) fn limits_within(budget: Budget) -> StoreLimits {
+    StoreLimits { entries_max: budget.room() / ENTRY_BYTES, bytes_max: budget.room() }
+}
+
+impl Store {
+    /// A store that takes at most so many bytes of memory, including its replicas, tombstones and logs, and the buffers of its Redis
+    /// clients. Writes stop or [evict](Self::evicting) at about 80 % of that.
+    pub fn with_memory(bytes: usize) -> Self {
+        let budget = Budget::of_store(bytes);
+        Self::with_limits(limits_within(budget)).within(budget)
+    }
+
+    pub(super) fn within(self, budget: Budget) -> Self {
+        self.settings().budget = Some(budget);
+        self
+    }
+
+    #[doc(hidden)]
+    pub fn client_memory(&self) -> Arc<ClientMemory> {
+        Arc::clone(&self.0.clients)
+    }
+
+    /// The part of the budget for [`ClientMemory::buffer_bytes`]. `None` without a budget.
+    #[doc(hidden)]
+    pub fn client_bytes_max(&self) -> Option<usize> {
+        self.settings().budget.map(Budget::client_bytes_max)
+    }
+
+    /// What takes the memory of this node.
+    #[doc(hidden)]
+    pub fn memory_use(&self) -> MemoryUse {
+        let clients = &self.0.clients;
+        MemoryUse {
+            resident: self.resident_bytes(),
+            clients: (clients.connection_bytes() + clients.buffer_bytes.load(Relaxed)) as u64,
+            ..self.with(Replica::memory_use).unwrap_or_default()
+        }
+    }
+
+    fn resident_bytes(&self) -> Option<u64> {
+        self.0.node.get()?.1.system().resident_memory()
+    }
+
+    pub(super) fn measure_if_due(&self, now: Instant, held: &mut Held) {
+        let Some(replica) = held.replica.as_mut().filter(|_| now >= held.measure_at) else { return };
+        held.measure_at = now + MEASURED_EVERY;
+        let covers_process = replica.entries().budget.covers_process();
+        let resident_bytes = if covers_process { self.resident_bytes() } else { None };
+        replica.follow_memory(self.0.clients.connection_bytes(), resident_bytes.map(|bytes| bytes as usize));
+        if held.repacking.is_none() && replica.entries().needs_repacking() {
+            held.repacking = Some(replica.stored.entries.begin_repacking());
+            self.0.timers.notify_one();
+        }
+    }
+
+    /// Does a step of the repacking, if one runs. Returns whether more are left.
+    pub(super) fn repack_some(&self) -> bool {
+        let Held { replica: Some(replica), repacking, .. } = &mut *self.lock() else { return false };
+        *repacking = repacking.and_then(|cursor| replica.stored.entries.repack(cursor));
+        repacking.is_some()
+    }
+
+    /// Under epochs, a holder cannot refuse a replica. So a complete cluster keeps room for those of one member.
+    pub(super) fn takeover_growth(&self, me: NodeId, chosen: Option<&Chosen>) -> f64 {
+        let expected = self.settings().expected;
+        let complete = chosen.filter(|chosen| chosen.lists.is_settled() && chosen.ring.members().len() >= expected);
+        complete.and_then(|chosen| growth_in(&chosen.ring, me, chosen.lists.copies())).unwrap_or(1.0)
+    }
+}
+
+/// By which factor the store of `me` would grow without the largest other member of a ring.
+pub(super) fn growth_in(ring: &Ring, me: NodeId, copies: u8) -> Option<f64> {
+    let own = ring.members().iter().find(|member| member.id == me)?;
+    let others = ring.members().iter().filter(|member| member.id != me);
+    let weights = Vec::from_iter(others.map(|member| f64::from(member.weight)));
+    growth_without_largest(copies, own.weight.into(), &weights)
+}
