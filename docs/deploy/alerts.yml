@@ -153,13 +153,14 @@ groups:
 
       - alert: SwimringStoreFull
         expr: >-
-          (swimring_entry_bytes > 0.9 * swimring_entry_bytes_limit or swimring_entries > 0.9 * swimring_entries_limit)
+          (swimring_entry_bytes > 0.9 * swimring_entry_bytes_limit or swimring_entries > 0.9 * swimring_entries_limit
+          or swimring_memory_fill_ratio > 0.9)
           unless swimring_entries_evicted_total > 0
         for: 5m
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} has almost no room for more values. A full node refuses writes."
-          runbook: "Add a node, or raise `--max-memory` or `--max-entries`. `swimring data` shows both. See docs/runbook.md#store_full"
+          runbook: "Add a node, or raise its limits. `swimring data` shows them. See docs/runbook.md#store_full"
 
       # The ratio is also high while a member is away, so the alert waits longer than a restart takes.
       - alert: SwimringNoReserve
@@ -168,7 +169,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The values of {{ $labels.job }} would not fit without its largest member. New keys would be refused during a restart or after a crash."
-          runbook: "Add a node, or raise `--max-memory` or `--max-entries`. `swimring status` names the members that would be full. See docs/runbook.md#no_reserve"
+          runbook: "Add a node, or raise the limits. `swimring status` names the members that would be full. See docs/runbook.md#no_reserve"
 
       - alert: SwimringFilesSetAside
         expr: swimring_set_aside_bytes > 0

@@ -30,7 +30,7 @@ x-node: &node
   # Time to hand over the values. A node ends as soon as it is done.
   stop_grace_period: 5m
   restart: unless-stopped
-  # The node fits SWIMRING_MAX_MEMORY and SWIMRING_MAX_ENTRIES into this.
+  # The node takes this as its memory budget.
   mem_limit: 1g
   read_only: true
   cap_drop: [ALL]

@@ -79,7 +79,7 @@ spec:
             failureThreshold: 3
           resources:
             requests: { cpu: 500m, memory: 2Gi }
-            # The node fits SWIMRING_MAX_MEMORY and SWIMRING_MAX_ENTRIES into this. All values must fit into one pod less than minReplicas.
+            # The node takes this as its memory budget. All values must fit into one pod less than minReplicas.
             limits: { memory: 2Gi }
           securityContext:
             allowPrivilegeEscalation: false

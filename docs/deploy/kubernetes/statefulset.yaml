@@ -88,7 +88,7 @@ spec:
             failureThreshold: 3
           resources:
             requests: { cpu: 250m, memory: 2Gi }
-            # The node fits SWIMRING_MAX_MEMORY and SWIMRING_MAX_ENTRIES into this. `swimring data` shows the result.
+            # The node takes this as its memory budget. `swimring data` shows how much of it is used.
             limits: { memory: 2Gi }
           securityContext:
             allowPrivilegeEscalation: false
