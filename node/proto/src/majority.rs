@@ -22,7 +22,7 @@ use self::precedence::{Precedence, Sender};
 use self::silence::Probation;
 use self::voters::{Edition, Voter, Voters};
 use crate::epochs::{Agreement, Lists, Owner, StoreStatus};
-use crate::leases::MAJORITY as LEASE;
+use crate::leases::{MAJORITY as LEASE, RIVALS_END_WITHIN};
 
 mod founding;
 #[cfg(test)]
@@ -150,6 +150,8 @@ pub struct Majority {
     stored: Remembered,
     is_unstored: bool,
     lease_until: Instant,
+    /// Until then, an absent voter may have a lease from the majority before the present one.
+    rivals_end: Instant,
     /// When the lease is renewed unless another node does so first.
     renew_at: Instant,
     /// With the rule, when this node last polled. Without it, when another one did.
@@ -190,6 +192,7 @@ impl Majority {
             stored: Remembered::default(),
             is_unstored: false,
             lease_until: Instant::ORIGIN,
+            rivals_end: Instant::ORIGIN,
             renew_at: Instant::ORIGIN,
             polled_at: Instant::ORIGIN,
             is_urgent: false,
@@ -330,7 +333,10 @@ impl Majority {
 
     fn poll_at(&self, now: Instant, view: &impl Electorate) -> Instant {
         let for_epochs = self.poll_for_epochs_at(view).filter(|_| self.has_lease(now));
-        let wanted = for_epochs.into_iter().fold(self.poll_for_voters_at(now, view), Instant::min);
+        let keeps_rivals = self.absent_since.is_some() && self.polled_at < self.rivals_end;
+        let to_drop_rivals = keeps_rivals.then_some(self.rivals_end);
+        let wanted =
+            for_epochs.into_iter().chain(to_drop_rivals).fold(self.poll_for_voters_at(now, view), Instant::min);
         wanted.max(self.earliest_poll(view))
     }
 
@@ -502,6 +508,7 @@ impl Majority {
         if until > self.lease_until {
             if self.lease_until <= until - LEASE {
                 self.precedence.note_new_quorum(until - LEASE);
+                self.rivals_end = until - LEASE + RIVALS_END_WITHIN;
             }
             let is_first = std::mem::replace(&mut self.lease_until, until) == Instant::ORIGIN;
             if is_first {

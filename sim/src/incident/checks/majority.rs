@@ -48,6 +48,13 @@ impl Voters {
             voters.certain.retain(|node| !snapshot.nodes[*node].is_bystander);
             voters.possible.extend(snapshot.nodes_with(|node| !matches!(node.process, Process::Spare | Process::Left)));
         }
+        // Only a third voter keeps its vote after it has left.
+        if voters.possible.len() == VOTERS_KEPT - 1 {
+            let snapshots = run.history.during(&(since..at));
+            voters
+                .possible
+                .extend(snapshots.iter().flat_map(|now| now.nodes_with(|node| node.process == Process::Left)));
+        }
         voters
     }
 
