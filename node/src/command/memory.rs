@@ -13,7 +13,9 @@ pub(super) fn summary(memory: &MemoryUse) -> String {
     let of_budget = |(percent, budget)| format!(", {percent} % full under a budget of {}", size(budget));
     let budget = memory.fill_percent.zip(memory.budget).map(of_budget).unwrap_or_default();
     let parts = memory.parts().map(|(name, bytes)| format!("{name} {}", size(bytes)));
-    format!("{resident} resident{budget}; {}", parts.join(", "))
+    let counted: u64 = memory.parts().iter().map(|(_, bytes)| bytes).sum();
+    let other = memory.resident.map(|bytes| format!(", program and other {}", size(bytes.saturating_sub(counted))));
+    format!("{resident} resident{budget}; {}{}", parts.join(", "), other.unwrap_or_default())
 }
 
 /// A line about the member that takes the most, after an empty one. A cluster without stores gets none.

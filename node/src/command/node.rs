@@ -1,6 +1,7 @@
 //! `swimring node`: runs one node of a cluster, with the key-value service.
 
 mod addresses;
+mod allocator;
 mod args;
 mod dry_run;
 mod front;
@@ -172,6 +173,7 @@ async fn serve(
         node.leave(GRACE).await;
         return Err(Failure::with(REFUSED)(problem));
     }
+    spawn(allocator::keep_purging());
     spawn(supervisor::report(node.clone(), departure.clone()));
     // How many more signals end the process at once. After `swimring leave`, the first signal only repeats the
     // request.

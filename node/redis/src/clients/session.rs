@@ -470,6 +470,7 @@ impl Session {
     /// Takes `SAMPLES` and ignores it, because the owner knows the size of a collection.
     async fn memory(&self, words: &[String], arguments: &[Bytes]) -> CommandResult {
         match Vec::from_iter(words.iter().map(String::as_str))[..] {
+            ["HELP"] => return Ok(Reply::Array(vec![Reply::Status("MEMORY USAGE <key> [SAMPLES <count>]".into())])),
             ["USAGE"] => return Err(wrong_number("memory|usage")),
             ["USAGE", _] => {}
             ["USAGE", _, "SAMPLES", _] if integer(&arguments[3])? >= 0 => {}

@@ -3,7 +3,7 @@
 use swimring_proto::member_report::MemoryUse;
 
 use super::Replica;
-use super::stored::budget::{Budget, Level};
+use super::stored::budget::Budget;
 use super::stored::entries::StoreLimits;
 
 impl<W> Replica<W> {
@@ -35,10 +35,10 @@ impl<W> Replica<W> {
     /// Without what only its node knows.
     pub(crate) fn memory_use(&self) -> MemoryUse {
         let entries = &self.stored.entries;
-        let percent = 100.0 * entries.sums.memory() as f64 / entries.budget.limit(Level::Clients).max(1) as f64;
+        let percent = 100.0 * entries.budget.fill(entries.sums.memory());
         MemoryUse {
             budget: entries.budget.bytes().map(|bytes| bytes as u64),
-            fill_percent: entries.budget.bytes().map(|_| percent.min(999.0) as u16),
+            fill_percent: entries.budget.bytes().map(|_| percent as u16),
             values: entries.sums.values.memory as u64,
             tombstones: entries.sums.tombstones.memory as u64,
             logs: self.log_bytes() as u64,
@@ -52,12 +52,14 @@ impl<W> Replica<W> {
     pub(crate) fn effective_limits(&self) -> StoreLimits {
         let entries = &self.stored.entries;
         let limits = entries.limits();
-        let values = entries.sums.values;
-        let memory_max = entries.budget.usual_limit(Level::Clients).saturating_sub(entries.sums.tombstones.memory);
         if entries.budget.bytes().is_none() {
             return limits;
         }
-        let payload_share = if values.memory == 0 { 1.0 } else { values.bytes as f64 / values.memory as f64 };
+        let values = entries.sums.values;
+        let memory_max = entries.budget.usual_limit().saturating_sub(entries.sums.tombstones.memory);
+        // The first few values say little about the others.
+        let assumed = memory_max.saturating_sub(values.memory) / 8;
+        let payload_share = (values.bytes + assumed) as f64 / (values.memory + assumed).max(1) as f64;
         StoreLimits { bytes_max: limits.bytes_max.min((memory_max as f64 * payload_share) as usize), ..limits }
     }
 }

@@ -34,6 +34,7 @@ fn store_within(budget: Budget, options: &NodeOptions, eviction: Eviction, of_cg
         Some(limit) => {
             tracing::warn!(memory, limit, "--memory is above the limit of the cgroup: lower it, or raise the limit")
         }
+        None if budget.is_too_small() => tracing::warn!(memory, "the program alone can take 64 MiB: raise --memory"),
         None => tracing::info!(memory, "this node has a memory budget"),
     }
     let widest = limits_within(budget);

@@ -5,8 +5,8 @@
 //! | entries, tombstones, logs, transfers |  replicas  |  buffers of clients  |
 //! ```
 
-/// The program, its threads, its ring and its connections to other nodes.
-const PROCESS_BYTES: usize = 48 << 20;
+/// The program, its threads, its rings and its connections to other nodes.
+const PROCESS_BYTES: usize = 64 << 20;
 /// Uncounted memory lowers the limits only beyond this part of the budget.
 const TOLERATED_PERCENT: usize = 5;
 /// An entry besides its key and value: its place in its group and in the index, and their spare capacity.
@@ -80,6 +80,11 @@ impl Budget {
         self.covers_process
     }
 
+    /// Whether the program alone may take all of it.
+    pub(crate) fn is_too_small(self) -> bool {
+        self.covers_process && self.bytes <= PROCESS_BYTES
+    }
+
     /// What is left for the store. That is never nothing, because a store without room is of no use.
     pub(crate) fn room(self) -> usize {
         if self.covers_process { self.bytes.saturating_sub(PROCESS_BYTES).max(self.bytes / 4) } else { self.bytes }
@@ -94,24 +99,34 @@ impl Budget {
         self.percent(100 - Level::WholeReserve.percent_of_budget())
     }
 
-    /// A larger write would not fit even if a cache evicted all its values for it.
-    pub(crate) fn largest_write(self) -> usize {
+    /// The most memory that the store may count at a level.
+    fn counted_max(self, level: Level) -> usize {
+        let usual = self.percent(level.percent_of_budget());
+        let before_takeover = self.percent(Level::WholeReserve.percent_of_budget()) as f64 / self.takeover_growth;
+        if level == Level::Clients { usual.min(before_takeover as usize) } else { usual }
+    }
+
+    /// The most memory that clients may give to entries, apart from what changes from moment to moment.
+    pub(crate) fn usual_limit(self) -> usize {
         self.percent(Level::Clients.percent_of_budget())
     }
 
-    /// The most memory that entries may take, unless room is kept for a takeover.
-    pub(crate) fn usual_limit(self, level: Level) -> usize {
-        let excess = self.uncounted_bytes.saturating_sub(self.percent(TOLERATED_PERCENT));
-        self.percent(level.percent_of_budget()).saturating_sub(self.other_bytes + excess)
+    /// The uncounted memory that lowers the limits.
+    pub(crate) fn excess(self) -> usize {
+        self.uncounted_bytes.saturating_sub(self.percent(TOLERATED_PERCENT))
     }
 
-    /// The most memory that entries may take.
+    /// The most memory that entries may take now. A takeover can reuse what the allocator keeps, so it needs no room above that.
     pub(crate) fn limit(self, level: Level) -> usize {
-        let after_takeover = self.usual_limit(Level::WholeReserve);
-        match level {
-            Level::Clients => self.usual_limit(level).min((after_takeover as f64 / self.takeover_growth) as usize),
-            Level::HalfReserve | Level::WholeReserve => self.usual_limit(level),
-        }
+        let by_resident = self.percent(level.percent_of_budget()).saturating_sub(self.excess());
+        by_resident.min(self.counted_max(level)).saturating_sub(self.other_bytes)
+    }
+
+    /// At 1, clients can add nothing.
+    pub(crate) fn fill(self, entry_bytes: usize) -> f64 {
+        let counted = entry_bytes + self.other_bytes;
+        let fraction = |bytes: usize, most: usize| if most == 0 { 1.0 } else { bytes as f64 / most as f64 };
+        fraction(counted, self.counted_max(Level::Clients)).max(fraction(counted + self.excess(), self.usual_limit()))
     }
 
     pub(crate) fn keep_room_for_takeover(&mut self, growth: f64) {
@@ -128,8 +143,7 @@ impl Budget {
 
     /// Whether so much is uncounted that it keeps clients from writing, or soon will.
     pub(crate) fn lacks_uncounted_memory(self, entry_bytes: usize) -> bool {
-        let tolerated = self.percent(TOLERATED_PERCENT);
-        self.uncounted_bytes > tolerated && entry_bytes + 2 * tolerated > self.limit(Level::Clients)
+        self.excess() > 0 && entry_bytes + 2 * self.percent(TOLERATED_PERCENT) > self.limit(Level::Clients)
     }
 }
 
@@ -169,6 +183,15 @@ mod tests {
         assert_eq!([of_process, of_store].map(|budget| percent_at(budget, Level::Clients)), [45, 80]);
         of_process.follow(ROOM / 2, ROOM / 100, resident);
         assert_eq!(percent_at(of_process, Level::Clients), 79);
+    }
+
+    #[test]
+    fn uncounted_memory_takes_nothing_from_a_store_that_keeps_room_for_a_takeover_anyway() {
+        let mut budget = Budget::of_process(PROCESS_BYTES + ROOM);
+        budget.keep_room_for_takeover(1.5);
+        budget.follow(ROOM / 2, 0, Some(PROCESS_BYTES + ROOM / 10 * 7));
+        assert_eq!(percent_at(budget, Level::Clients), 60);
+        assert_eq!((budget.fill(ROOM / 2) * 100.0).round(), 83.0);
     }
 
     #[test]
