@@ -44,8 +44,8 @@ class Run:
     def key(self, number: int) -> str:
         return f"key:{number:012}"
 
-    def value(self, number: int) -> bytes:
-        return random.Random(number).randbytes(self.value_bytes)
+    def value(self, number: int) -> str:
+        return random.Random(number).randbytes(self.value_bytes // 2).hex()
 
     def write(self, number: int) -> Command:
         return ["SET", self.key(number), self.value(number)]
@@ -89,7 +89,8 @@ class Run:
         """The others take over all its replicas before it returns."""
         self.cluster.stop(signal.SIGKILL, [CRASHED])
         time.sleep(6)
-        self.cluster.settle()
+        for name in self.cluster.processes:
+            self.cluster.wait_until(name, lambda name: "need copies" not in self.cluster.ask(name, "data"))
         self.cluster.start([CRASHED])
         self.cluster.settle()
 

@@ -61,6 +61,12 @@ fn a_full_store_refuses_the_replicas_of_a_crashed_member_and_says_that_they_are_
             assert!((89..=90).contains(&percent_used(&store)));
             assert!(store.progress().repairing + store.progress().checking > 0);
         }
+        // Some of these have no replica, and cannot get one.
+        let page = "q".repeat(4_000);
+        for key in &keys {
+            assert_eq!(pages(&sim).put(key, &page).await.map(drop), Ok(()));
+        }
+        assert_eq!(pages(&sim).put("further", &page).await.map(drop), Err(MapError::Full));
     });
 }
 

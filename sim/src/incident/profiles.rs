@@ -12,7 +12,7 @@ mod moves;
 mod overlap;
 mod partitions;
 
-pub(crate) const NAMES: [&str; 11] = [
+pub(crate) const NAMES: [&str; 13] = [
     "partitions",
     "majority",
     "disks",
@@ -24,6 +24,8 @@ pub(crate) const NAMES: [&str; 11] = [
     "moves-default",
     "moves-synced",
     "upgrades",
+    "full-default",
+    "full-majority",
 ];
 
 /// # Panics
@@ -42,13 +44,15 @@ pub(crate) fn draw(profile: &str, seed: u64) -> Script {
         "moves-default" => moves::draw(&mut draft, Mode::AllSidesServe),
         "moves-synced" => moves::draw(&mut draft, Mode::Synced),
         "upgrades" => overlap::draw_upgrade(&mut draft),
+        "full-default" => overlap::draw_full(&mut draft, Mode::AllSidesServe),
+        "full-majority" => overlap::draw_full(&mut draft, Mode::Majority),
         other => panic!("there is no profile {other}"),
     }
     let text = draft.lines.join("\n");
     let mut script =
         Script::parse(&text).unwrap_or_else(|error| panic!("a profile has drawn a wrong plan: {error}\n{text}"));
     // The other profiles rely on cuts in both directions.
-    let has_rejects = profile.starts_with("overlap") || profile.starts_with("moves");
+    let has_rejects = ["overlap", "moves", "full"].iter().any(|family| profile.starts_with(family));
     for step in &mut script.steps {
         add_icmp(&mut draft, &mut step.action, has_rejects);
     }

@@ -66,6 +66,7 @@ mod retired;
 mod siblings;
 mod starting;
 mod store_tree;
+mod vacancy;
 mod window;
 
 /// About how many bytes of entries one message carries.

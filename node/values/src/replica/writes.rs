@@ -89,10 +89,11 @@ impl<W> Replica<W> {
         if self.is_too_long_value(&content) || !self.may_write(key_hash) {
             return Err(Full);
         }
-        if !(self.stored.entries.fits(Room::for_new(&content), Level::Clients) && self.may_grow(key_hash))
+        if !(self.stored.entries.fits(Room::for_new(&content), Level::Clients)
+            && self.may_grow(key_hash, options.copies))
             && let Some(growth) = self.stored.entries.growth(now, key_hash, &content)
         {
-            self.make_room(now, key_hash, growth)?;
+            self.make_room(now, key_hash, options.copies, growth)?;
         }
         Ok(self.replace(now, key_hash, content, options, basis))
     }
@@ -114,7 +115,7 @@ impl<W> Replica<W> {
             // Only a store that cannot evict gives its reserve to deliveries.
             let takes_reserve_first = reserve == Level::WholeReserve && self.stored.entries.fits(growth, reserve);
             takes_reserve_first
-                || self.make_room(now, key_hash, growth).is_ok()
+                || self.make_room(now, key_hash, options.copies, growth).is_ok()
                 || self.stored.entries.fits(growth, reserve)
         });
         if !fits {
@@ -181,8 +182,13 @@ impl<W> Replica<W> {
         !self.follows_epochs() || self.stored.serving.has(key_hash)
     }
 
-    fn may_grow(&self, key_hash: KeyHash) -> bool {
-        self.mode.epochs().is_none_or(|epochs| epochs.may_grow(&self.stored, key_hash))
+    /// Whether the holders of a key have room for more. A cache makes room by itself.
+    fn may_grow(&self, key_hash: KeyHash, copies: u8) -> bool {
+        let evicts = self.stored.evictions.policy != Eviction::None;
+        match &self.mode {
+            Mode::Moving(moving) => evicts || moving.may_grow(key_hash, copies),
+            Mode::Epochs(epochs, _) => epochs.may_grow(key_hash, evicts),
+        }
     }
 
     fn copy(
@@ -236,7 +242,8 @@ impl<W> Replica<W> {
                 return Err(Full);
             }
             let index_bytes = held.uncounted_bytes();
-            self.make_room(now, key_hash, Room::for_bytes(index_bytes + bytes + elements * ELEMENT_BYTES))?;
+            let growth = Room::for_bytes(index_bytes + bytes + elements * ELEMENT_BYTES);
+            self.make_room(now, key_hash, options.copies, growth)?;
         }
         let WriteOptions { expires, copies, .. } = options;
         let version = self.version_for(now, key_hash, key, copies, Basis::EarlierValue);
@@ -336,19 +343,23 @@ impl<W> Replica<W> {
     /// command or transaction may use them.
     ///
     /// A store that is far above its limits, as after the death of another node, evicts twice what each write adds. So no write takes long.
-    fn make_room(&mut self, now: Instant, key_hash: KeyHash, growth: Room) -> Result<(), Full> {
+    fn make_room(&mut self, now: Instant, key_hash: KeyHash, copies: u8, growth: Room) -> Result<(), Full> {
         let limits = self.stored.entries.limits();
         let has_peers = self.has_peers();
         let mut freed = Room::default();
         let never_fits = growth.entries > limits.entries_max
             || growth.bytes > limits.bytes_max
-            || growth.memory() > self.stored.entries.budget.largest_write();
-        if never_fits || !self.may_grow(key_hash) {
+            || growth.memory() > self.stored.entries.budget.usual_limit();
+        if never_fits || !self.may_grow(key_hash, copies) {
             return Err(Full);
         }
         while !self.stored.entries.fits(growth, Level::Clients) {
             if freed.entries > growth.entries && freed.bytes >= 2 * growth.bytes {
-                return if self.stored.entries.fits_budget(growth, Level::WholeReserve) { Ok(()) } else { Err(Full) };
+                // What the evictions have freed may not have left the process.
+                let entries = &self.stored.entries;
+                let endangers_process =
+                    entries.budget.excess() > 0 && !entries.fits_budget(growth, Level::WholeReserve);
+                return if endangers_process { Err(Full) } else { Ok(()) };
             }
             if self.sweep(now) {
                 continue;

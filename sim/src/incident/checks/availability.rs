@@ -4,7 +4,9 @@ use super::circumstances::{Circumstances, Phase, is_serving};
 use super::detection::{self, Change};
 use super::{limits, slow_disks};
 use crate::incident::findings::{Findings, Property, Rule};
-use crate::incident::history::{Links, NodeState, Nodes, Operation, Outcome, Process, Snapshot, Volume, overlap};
+use crate::incident::history::{
+    Links, NodeState, Nodes, Operation, Outcome, Period, Process, Snapshot, Volume, overlap,
+};
 
 /// Returns the failures that a rule allows.
 pub(super) fn check(run: &Circumstances<'_>, findings: &mut Findings) -> Vec<(usize, Rule)> {
@@ -147,6 +149,7 @@ fn check_recovery(run: &Circumstances<'_>, phase: &Phase, findings: &mut Finding
     let may_wait = intact != members && (awaits_majority || awaits_files) || awaits_volumes || is_off;
     let of_slow_disk = slow_disks::may_withhold_keys(run, &(due..due)).then_some(Rule::SlowDisk);
     let rule = may_wait.then_some(Rule::AwaitsMembers).or(of_slow_disk);
+    let rule = rule.or(may_lack_room(run, last, &phase.period).then_some(Rule::StoreFull));
     findings.classify(Property::Recovers, due, rule, || {
         let unready = last.nodes_with(|node| node.process.exists() && !is_serving(node)).len();
         format!(
@@ -154,6 +157,15 @@ fn check_recovery(run: &Circumstances<'_>, phase: &Phase, findings: &mut Finding
             run.settings.recovery().as_secs()
         )
     });
+}
+
+/// In the default mode, full stores refuse replicas, so the owners never finish copying. All nodes still have to serve.
+fn may_lack_room(run: &Circumstances<'_>, last: &Snapshot, period: &Period) -> bool {
+    let is_refused = |operation: &Operation| operation.outcome == Outcome::Full && overlap(&operation.time, period);
+    let running = last.nodes_with(|node| node.process.exists());
+    let all_serve = running.iter().all(|node| is_serving(&last.nodes[*node]) && last.nodes[*node].present == running);
+    let may_refuse = run.settings.has_small_stores && !run.settings.has_majority_rule;
+    may_refuse && all_serve && run.history.operations.iter().any(is_refused)
 }
 
 /// Whether the real cluster has given the vote of a node to a state directory that its volume later hides.

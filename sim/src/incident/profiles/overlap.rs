@@ -44,6 +44,14 @@ pub(super) fn draw(draft: &mut Draft, mode: Mode) {
     }
 }
 
+/// The same faults, with more values than fit into the budgets of the nodes.
+pub(super) fn draw_full(draft: &mut Draft, mode: Mode) {
+    draw(draft, mode);
+    let budget_kib = draft.pick(&[256, 384]);
+    // Six nodes have room for about two and a half budgets of values.
+    draft.add(format!("options --memory {budget_kib}KiB ; stored {}KiB value=4KiB", 3 * budget_kib));
+}
+
 /// A rolling upgrade, which may stop halfway or be rolled back. Most plans add faults while the releases are mixed.
 pub(super) fn draw_upgrade(draft: &mut Draft) {
     let count = draft.pick(&[3, 3, 4, 5]);

@@ -11,7 +11,7 @@ use super::message::Message;
 use super::stamping::places;
 use crate::replica::stored::Stored;
 use crate::replica::stored::encoding::Item;
-use crate::replica::stored::entries::{Change, Entry, Eviction, KeyValue, SectionId, deletion_ends};
+use crate::replica::stored::entries::{Change, Entry, KeyValue, SectionId, deletion_ends};
 use crate::replica::stored::patch;
 use crate::replica::stored::positions::PositionNote;
 
@@ -41,9 +41,8 @@ impl<W> Epochs<W> {
         }
     }
 
-    /// Whether the holders of a key have room for more. A cache makes room by itself.
-    pub(crate) fn may_grow(&self, stored: &Stored<W>, key_hash: KeyHash) -> bool {
-        let evicts = stored.evictions.policy != Eviction::None;
+    /// Whether the holders of a key have room for more, or make it by evicting values.
+    pub(crate) fn may_grow(&self, key_hash: KeyHash, evicts: bool) -> bool {
         let has_room = |place: usize| {
             (evicts || !self.links[place].is_full) && self.links[place].outbound.backlog_bytes() < BACKLOG_BYTES_MAX
         };

@@ -409,13 +409,13 @@ impl<W> Moving<W> {
             missing: self.outages.missing().told(now),
             history: stored.history(now),
             outages: self.outages.gaps().told_to_claimant(now, from),
-            conflicts: Vec::new(),
             has_other_ring,
             is_established: Some(self.claims.is_established && !has_other_ring),
             separation: Separation {
                 silent_seeds: self.outages.gaps().silent_seeds.awaited().clone(),
                 apart_since: self.outages.apart_since(from.node),
             },
+            ..Appended::default()
         };
         codec::encode(&appended, &mut response);
         self.pause_offers_if_busy(now, from.node, &manifests);

@@ -12,8 +12,9 @@ use super::peer::{Kind, Peer};
 use super::requests::{RETRY_AFTER, Sent};
 use super::siblings::Family;
 use super::{MESSAGE_BYTES, Moving, NAMED_BYTES, NAMED_ENTRIES};
+use crate::replica::stored::budget::Level;
 use crate::replica::stored::encoding::{bytes_of, encode};
-use crate::replica::stored::entries::Entry;
+use crate::replica::stored::entries::{Entry, Room};
 use crate::replica::stored::{Stored, VersionRef};
 use crate::replica::transfer::{Comparison, INLINE_BYTES_MAX, Manifest, Named, Priority, Unit, WantId};
 
@@ -220,7 +221,9 @@ impl<W> Moving<W> {
             return Finding::Pulls;
         }
         let Comparison { matched, lacked, lacked_bytes, .. } = self.compare_whole_families(now, stored, &manifest);
-        if pull.is_none() && lacked_bytes > PUSHED_BYTES_MAX {
+        // Pulled entries would stay in memory even if the store refuses them.
+        let fits = stored.entries.fits_budget(Room::for_bytes(lacked_bytes), Level::WholeReserve);
+        if pull.is_none() && lacked_bytes > PUSHED_BYTES_MAX && fits {
             let want = self.transfers.want(now, stored, from, manifest, Priority::Background);
             self.pulled_repairs.0.insert((from.node, group), Some(want));
             return Finding::Pulls;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use smallvec::SmallVec;
 use swimring_forwarder::wire::LANE_BODY_BYTES_MAX;
 use swimring_membership::ordered::{OrderedMap, OrderedSet};
-use swimring_membership::{Instance, Instant, NodeId, codec};
+use swimring_membership::{Instance, Instant, NodeId};
 use swimring_ring::KeyHash;
 
 use super::conflicts::{Replaced, Source};
@@ -14,9 +14,11 @@ use super::message::{Appended, Items, RequestOptions, Response};
 use super::peer::{Kind, Peer};
 use super::requests::{RETRY_AFTER, Sent};
 use super::siblings::siblings_of;
+use super::vacancy::Vacancy;
 use super::{MESSAGE_BYTES, Moving};
+use crate::replica::stored::budget::Level;
 use crate::replica::stored::encoding::{Item, bytes_of, encode};
-use crate::replica::stored::entries::{Base, COPIES_MAX, Entry, Merged, PeerId};
+use crate::replica::stored::entries::{Base, COPIES_MAX, Entry, Merged, PeerId, Room};
 use crate::replica::stored::patch;
 use crate::replica::stored::{Access, FRAME_BYTES, Stored, VersionRef};
 
@@ -90,6 +92,8 @@ struct Pending<W> {
     sent: Instant,
     /// How many more nodes than necessary have got a copy.
     spread: usize,
+    /// The nodes that have had no room for it.
+    full_nodes: Vec<NodeId>,
 }
 
 impl<W> Pending<W> {
@@ -120,6 +124,7 @@ impl<W> Moving<W> {
                 waiting: SmallVec::new(),
                 sent: now,
                 spread: 0,
+                full_nodes: Vec::new(),
             });
             pending.change = change;
             pending.copies = copies;
@@ -239,6 +244,33 @@ impl<W> Moving<W> {
         let targets = targets.into_iter().filter(|node| Some(*node) != refused_by);
         for node in targets {
             self.queue_change(node, change);
+        }
+    }
+
+    /// The nodes to which an awaited change goes at most.
+    pub(super) fn holders_and_spares(&self, key_hash: KeyHash, copies: u8) -> Vec<NodeId> {
+        match self.owner(key_hash) {
+            Some(owner) if owner != self.config.me => self.heirs(owner, key_hash, copies),
+            _ => self.next_nodes(key_hash, usize::from(copies) + SPREAD_MAX),
+        }
+    }
+
+    /// Callers do not wait for copies that no node has room for. Under the majority rule they do, or a later owner could miss
+    /// their writes.
+    pub(super) fn note_unfitting(&mut self, now: Instant, stored: &mut Stored<W>, sent: &Sent, refused: &[u32]) {
+        if self.majority_time(now, stored).is_some() {
+            return;
+        }
+        for key in refused.iter().filter_map(|number| Some(sent.entries.get(*number as usize)?.key)) {
+            let Some(&Pending { key_hash, copies, .. }) = self.awaited.pending.get(&key) else { continue };
+            let possible = self.holders_and_spares(key_hash, copies);
+            let pending = self.awaited.pending.get_mut(&key).expect("it was just found");
+            if !pending.full_nodes.contains(&sent.to) {
+                pending.full_nodes.push(sent.to);
+            }
+            let with_room = possible.iter().filter(|node| !pending.full_nodes.contains(node)).count();
+            pending.needed = pending.needed.min(with_room);
+            self.release_copied(now, stored, key);
         }
     }
 
@@ -468,6 +500,7 @@ impl<W> Moving<W> {
         let mut refused = Vec::new();
         let mut outdated = Vec::new();
         let mut conflicts = Vec::new();
+        let mut lacks_room = false;
         stored.entries.prefetch(items.iter().map(|item| (KeyHash(item.place), item.key.0)));
         // The sender may not know yet that this node gives up its keys. What it sends now has to move on.
         let me = self.config.me;
@@ -528,13 +561,16 @@ impl<W> Moving<W> {
                     self.checks.add(now, stored.group(key_hash));
                     refused.push(number);
                 }
-                Err(_) => refused.push(number),
+                Err(_) => {
+                    let room = Room { entries: 1, bytes: item.key.0.len() + item.value.0.len() };
+                    lacks_room |= !stored.entries.fits(room, Level::WholeReserve);
+                    refused.push(number);
+                }
             }
         }
         let mut response = encode(&Response::Copied { time: stored.time(now), refused, outdated });
-        if !conflicts.is_empty() {
-            codec::encode(&Appended { conflicts, ..Appended::default() }, &mut response);
-        }
+        let vacancy = if lacks_room { Vacancy::Exhausted } else { Vacancy::of(&stored.entries) };
+        Appended::encode_for_copies(conflicts, vacancy, &mut response);
         response
     }
 

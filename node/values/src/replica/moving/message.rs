@@ -10,6 +10,7 @@ use swimring_membership::codec::{self, Malformed};
 
 use super::barrier::Question;
 use super::conflicts::Replaced;
+use super::vacancy::Vacancy;
 use crate::replica::outages::gaps::OutageReport;
 use crate::replica::outages::missing::Told;
 use crate::replica::outages::silent_seeds::Seeds;
@@ -230,6 +231,21 @@ pub(crate) struct Appended {
     /// Since 0.1.4.
     #[serde(skip_serializing_if = "Separation::is_none")]
     pub(crate) separation: Separation,
+    /// Since 0.1.6. Only [`Appended::encode_for_copies`] writes it.
+    #[serde(skip)]
+    pub(crate) vacancy: Vacancy,
+}
+
+impl Appended {
+    /// Appends to a [`Response::Copied`] what its receiver cannot assume.
+    pub(crate) fn encode_for_copies(conflicts: Vec<Replaced>, vacancy: Vacancy, response: &mut Vec<u8>) {
+        if !conflicts.is_empty() || vacancy != Vacancy::Ample {
+            codec::encode(&Self { conflicts, ..Self::default() }, response);
+        }
+        if vacancy != Vacancy::Ample {
+            codec::encode(&(Separation::default(), vacancy), response);
+        }
+    }
 }
 
 /// From whom the responder is or was cut off.
@@ -254,8 +270,11 @@ pub(crate) fn decode_with_appended(bytes: &[u8]) -> Result<(Response<'_>, Append
     let (conflicts, rest) = codec::decode_long_prefix(rest).unwrap_or_default();
     let (has_other_ring, rest) = codec::decode_long_prefix(rest).unwrap_or_default();
     let (is_established, rest) = codec::decode_long_prefix(rest).unwrap_or_default();
-    let separation = codec::decode_long(rest).unwrap_or_default();
-    Ok((response, Appended { missing, history, outages, conflicts, has_other_ring, is_established, separation }))
+    let (separation, rest) = codec::decode_long_prefix(rest).unwrap_or_default();
+    let (vacancy, _) = codec::decode_long_prefix(rest).unwrap_or_default();
+    let appended =
+        Appended { missing, history, outages, conflicts, has_other_ring, is_established, separation, vacancy };
+    Ok((response, appended))
 }
 
 #[cfg(test)]

@@ -13,6 +13,7 @@ use super::comparing::Comparisons;
 use super::group_set::GroupSet;
 use super::hold_off::HoldOff;
 use super::message::{self, Cursor};
+use super::vacancy::Shortage;
 use crate::replica::outages::silent_seeds::Seeds;
 use crate::replica::stored::encoding::bytes_of;
 use crate::replica::stored::entries::{Entry, Lacked, PeerId};
@@ -142,6 +143,7 @@ pub(super) struct Peer {
     /// The groups with entries that it should have and may not have.
     pub(super) repairs: OrderedSet<u16>,
     pub(super) comparisons: Comparisons,
+    pub(super) shortage: Shortage,
     /// The groups with entries that it owns, and that this node has to offer.
     pub(super) offers: OrderedSet<u16>,
     /// The groups with entries that it has asked for after an offer, and may not have yet.
@@ -187,6 +189,7 @@ impl Peer {
             changes: Changes::default(),
             repairs: OrderedSet::new(),
             comparisons: Comparisons::default(),
+            shortage: Shortage::default(),
             offers: OrderedSet::new(),
             wanted: OrderedSet::new(),
             unneeded: BTreeMap::new(),
@@ -264,7 +267,8 @@ impl Peer {
             // One claim is enough to find out whether it answers now.
             return self.other_ring.is_over(now) && self.in_flight(kind) == 0;
         }
-        self.in_flight[kind as usize] < kind.in_flight_max()
+        let is_paused = kind == Kind::Repair && !self.shortage.repairs.is_over(now);
+        !is_paused && self.in_flight[kind as usize] < kind.in_flight_max()
     }
 
     pub(super) fn note_sent(&mut self, kind: Kind) {

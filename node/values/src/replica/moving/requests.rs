@@ -15,6 +15,7 @@ use super::delays::deduct_delay;
 use super::message::{self, Appended, Request, RequestOptions, Response};
 use super::peer::Kind;
 use super::pulling::split_manifests;
+use super::vacancy::Vacancy;
 use super::window::Window;
 use crate::replica::stored::encoding::decode;
 use crate::replica::stored::entries::PeerId;
@@ -178,8 +179,13 @@ impl<W> Moving<W> {
 
     fn next_request(&mut self, now: Instant, stored: &mut Stored<W>, node: NodeId) -> Option<(Sent, Vec<u8>)> {
         let peer = self.peers.get(&node)?;
-        if !peer.failed.is_over(now) || !peer.is_able || !peer.has_work() {
+        if !peer.failed.is_over(now) || !peer.is_able {
             return None;
+        }
+        let has_work = peer.has_work();
+        let probe = self.probe_request(now, stored, node);
+        if probe.is_some() || !has_work {
+            return probe;
         }
         for kind in Kind::ALL {
             if !self.peers[&node].may_send(now, kind) {
@@ -347,8 +353,12 @@ impl<W> Moving<W> {
             }
             Response::Copied { refused, outdated, .. } => {
                 self.note_reported_conflicts(now, stored, &sent, &appended.conflicts);
+                self.note_vacancy(now, &sent, appended.vacancy);
                 if counts {
                     self.note_copied(now, stored, &sent, &refused, &outdated);
+                    if appended.vacancy == Vacancy::Exhausted {
+                        self.note_unfitting(now, stored, &sent, &refused);
+                    }
                 } else {
                     self.send_again(now, sent);
                 }
