@@ -150,7 +150,8 @@ pub struct Majority {
     stored: Remembered,
     is_unstored: bool,
     lease_until: Instant,
-    /// Until then, an absent voter may have a lease from the majority before the present one.
+    /// The voters that were absent when this node gained its majority. They may have a lease from the one before, until `rivals_end`.
+    rivals: Vec<NodeId>,
     rivals_end: Instant,
     /// When the lease is renewed unless another node does so first.
     renew_at: Instant,
@@ -192,6 +193,7 @@ impl Majority {
             stored: Remembered::default(),
             is_unstored: false,
             lease_until: Instant::ORIGIN,
+            rivals: Vec::new(),
             rivals_end: Instant::ORIGIN,
             renew_at: Instant::ORIGIN,
             polled_at: Instant::ORIGIN,
@@ -333,7 +335,7 @@ impl Majority {
 
     fn poll_at(&self, now: Instant, view: &impl Electorate) -> Instant {
         let for_epochs = self.poll_for_epochs_at(view).filter(|_| self.has_lease(now));
-        let keeps_rivals = self.absent_since.is_some() && self.polled_at < self.rivals_end;
+        let keeps_rivals = self.absent_since.is_some() && !self.rivals.is_empty() && self.polled_at < self.rivals_end;
         let to_drop_rivals = keeps_rivals.then_some(self.rivals_end);
         let wanted =
             for_epochs.into_iter().chain(to_drop_rivals).fold(self.poll_for_voters_at(now, view), Instant::min);
@@ -377,7 +379,7 @@ impl Majority {
         self.ungranted.clear();
         // The rule begins once all members can vote.
         if self.state.voters.is_none() && view.has_earlier_release() {
-            self.extend_lease(now + LEASE);
+            self.extend_lease(view, now + LEASE);
         }
         if self.proposal.is_none() {
             self.pace.begin_poll();
@@ -450,7 +452,7 @@ impl Majority {
         // The sender had this much of its lease left after `echo`. A node that has lost its lease must first know who owns its keys now.
         let is_same_cluster = status.edition.zip(self.edition()).is_some_and(|(one, other)| one.is_related(other));
         if lease_ms > 0 && is_same_cluster && (agrees || self.has_lease(now)) {
-            self.extend_lease(echo + Duration::from_millis(lease_ms.into()).min(LEASE));
+            self.extend_lease(view, echo + Duration::from_millis(lease_ms.into()).min(LEASE));
         }
         let is_news = self.heard.get(&from).is_none_or(|heard| heard.asked <= echo);
         if matches!(kind, Kind::Answer(_)) && is_news {
@@ -466,7 +468,7 @@ impl Majority {
         self.settle_if_done(now);
         self.advance_proposal(now, view);
         if self.lease_until < asked + LEASE && self.has_quorum(now, asked) {
-            self.extend_lease(asked + LEASE);
+            self.extend_lease(view, asked + LEASE);
             self.pace.note_quorum(now.since(asked));
             // Without a mesh, each new poller would have to connect to all members.
             if !view.is_mesh() {
@@ -504,10 +506,11 @@ impl Majority {
         voters::is_quorum(members, token_of) || have_all_answered()
     }
 
-    fn extend_lease(&mut self, until: Instant) {
+    fn extend_lease(&mut self, view: &impl Electorate, until: Instant) {
         if until > self.lease_until {
             if self.lease_until <= until - LEASE {
                 self.precedence.note_new_quorum(until - LEASE);
+                self.rivals = self.absent_voters(view);
                 self.rivals_end = until - LEASE + RIVALS_END_WITHIN;
             }
             let is_first = std::mem::replace(&mut self.lease_until, until) == Instant::ORIGIN;

@@ -68,7 +68,7 @@ impl Majority {
             .as_ref()
             .map(|lists| lists.followed_by(List { epoch: lists.epoch() + skipped, copies: 0, owners: Vec::new() }));
         self.adopt(now, Voters::founded(founding, self.first_voters(now, view)), lists);
-        self.extend_lease(now + LEASE);
+        self.extend_lease(view, now + LEASE);
         true
     }
 

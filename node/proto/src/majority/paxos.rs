@@ -277,7 +277,8 @@ impl Majority {
         let is_brief = self.absent_since.is_some_and(|since| now < since + ABSENT_FOR_MAX);
         let keeps_absent = is_brief && wanted.len() < VOTERS_ENOUGH && 2 * staying > members.len();
         // A node that joins this majority learns from the list whom it has to wait for.
-        let has_rivals = now < self.rivals_end && members.iter().any(|voter| !may_serve(voter.node));
+        self.rivals.retain(|rival| now < self.rivals_end && !view.is_candidate(*rival));
+        let has_rivals = !self.rivals.is_empty();
         // Members that have all given up their keys are stopping together, even if some do not leave yet.
         let is_full_stop = self.state.lists.is_some()
             && members.iter().all(|voter| view.is_draining(voter.node))
