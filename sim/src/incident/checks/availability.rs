@@ -163,7 +163,9 @@ fn check_recovery(run: &Circumstances<'_>, phase: &Phase, findings: &mut Finding
 fn may_lack_room(run: &Circumstances<'_>, last: &Snapshot, period: &Period) -> bool {
     let is_refused = |operation: &Operation| operation.outcome == Outcome::Full && overlap(&operation.time, period);
     let running = last.nodes_with(|node| node.process.exists());
-    let all_serve = running.iter().all(|node| is_serving(&last.nodes[*node]) && last.nodes[*node].present == running);
+    // A node that leaves waits for the replicas of its values.
+    let serves = |node: &NodeState| node.process == Process::Leaving || is_serving(node) && node.present == running;
+    let all_serve = running.iter().all(|node| serves(&last.nodes[*node]));
     let may_refuse = run.settings.has_small_stores && !run.settings.has_majority_rule;
     may_refuse && all_serve && run.history.operations.iter().any(is_refused)
 }
