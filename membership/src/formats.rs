@@ -44,7 +44,8 @@ impl Formats {
     pub const QUICK_REMOVAL: Self = Self(8_192);
     /// Queues: streams, collections of any length, blocking commands, Redis writes with ids, and batches with scripts.
     pub const QUEUES: Self = Self(16_384);
-    /// Patches: replicas get the changed parts of values, and owners intersect sets and measure the memory of a key.
+    /// Patches: replicas get the changed parts of values, and owners intersect sets and measure the memory of a key. Also the
+    /// unsharded Redis databases, and commands that are sent early.
     pub const PATCHES: Self = Self(32_768);
 
     /// All formats that this release understands.

@@ -15,6 +15,7 @@ from typing import NamedTuple
 
 import front
 import majority
+import pipelines
 import rebalancing
 import redis
 from harness.cluster import Cluster
@@ -174,6 +175,13 @@ def measure_etcd(builds: list[Build]) -> Iterator[Sample]:
                 yield Sample(Figure(title, "etcd"), name, majority.rate_of(servers, Load(command, requests=30_000)))
 
 
+def measure_pipelines(builds: list[Build]) -> Iterator[Sample]:
+    with clusters_beside(pipelines.durable_redis(), builds, majority.durable_cluster) as contenders:
+        for case in pipelines.CASES:
+            for name, servers in contenders.items():
+                yield Sample(Figure(f"{case}, writes/s", "Redis"), name, pipelines.writes_per_second(servers, case))
+
+
 def request_rate(port: int) -> float:
     route = front.Route(port, processes=[])
     front.run_wrk(route, seconds=1)  # Warms up.
@@ -206,5 +214,6 @@ PARTS = {
     "rebalancing": Part(measure_rebalancing, rounds=1, needs=["unshare", "ip", "tc", "nft"]),
     "redis": Part(measure_redis, rounds=5, needs=["redis-server", "redis-benchmark"]),
     "etcd": Part(measure_etcd, rounds=5, needs=["etcd", "h2load", "redis-benchmark"]),
+    "pipelines": Part(measure_pipelines, rounds=5, needs=["redis-server"]),
     "front": Part(measure_front_door, rounds=5, needs=["nginx", "wrk"]),
 }

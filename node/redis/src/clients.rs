@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use swimring_runtime::telemetry;
 use swimring_runtime::telemetry::log_dedup::Once;
 use swimring_runtime::transport::client_tcp;
@@ -31,12 +31,15 @@ mod buffers;
 mod calling;
 mod connection;
 mod direct;
+mod health;
 mod info;
 mod keyed;
 mod list;
+pub(super) mod listing;
 mod nodes;
 mod pacing;
 mod passwords;
+mod pipeline;
 mod pubsub;
 mod quota;
 pub(super) mod renames;
@@ -119,7 +122,7 @@ struct Shared {
     redis: Redis,
     /// `None`: clients need not log in.
     passwords: Option<Passwords>,
-    clients: Clients,
+    clients: Arc<Clients>,
     commands: metrics::Counter,
     /// Held while a failed login waits for its answer.
     failed_logins: Mutex<()>,
@@ -152,9 +155,9 @@ pub async fn serve_all(
 ) {
     let shared = Arc::new(Shared {
         buffers: Arc::new(redis.store().map(Buffers::of).unwrap_or_default()),
+        clients: redis.common.client_lists.add(),
         redis,
         passwords,
-        clients: Clients::default(),
         commands: counts::commands(),
         failed_logins: Mutex::default(),
         log_dedup: Once::default(),
@@ -165,7 +168,8 @@ pub async fn serve_all(
     let connections = TaskTracker::new();
     let close_all = CloseOnDrop(&shared);
     let accepting = listeners.into_iter().map(|listener| accept(listener, &shared, &connections));
-    ending.run_until_cancelled(join_all(accepting)).await;
+    let serving = join(join_all(accepting), health::send_clients_away(&shared.redis, &shared.clients));
+    ending.run_until_cancelled(serving).await;
     connections.close();
     let move_time =
         Duration::from_secs(if shared.has_move_listeners.load(Ordering::Relaxed) { MOVE_SECONDS } else { 0 });

@@ -26,25 +26,43 @@ pub(crate) mod streams;
 mod strings;
 pub mod table;
 
+use bytes::Bytes;
 use smallvec::SmallVec;
 use swimring_ring::KEY_BYTES_MAX;
-use swimring_values::replica::stored::counter::KEYS_WITH_KINDS;
+use swimring_values::replica::stored::counter::{FIRST_UNSHARDED_DATABASE, KEYS_WITH_KINDS};
 
 use self::reply::Reply;
 
 /// The version of Redis whose commands these are, as a string and as a number. Clients look at it to decide what they may send.
 pub const REDIS_VERSION: (&str, u32) = ("7.2.4", 0x0007_0204);
 
-/// The number of databases.
-pub const DATABASES: u8 = 16;
+/// The number of sharded databases, whose keys spread over the cluster.
+pub const DATABASES: u8 = FIRST_UNSHARDED_DATABASE;
+/// The number of databases. Those after the sharded ones each have one key hash, whatever the tags of their keys.
+pub const ALL_DATABASES: u8 = 32;
 
-/// The database that `SELECT` names.
+/// What is hashed for each unsharded database. Stored values depend on these.
+const UNSHARDED: [&str; (ALL_DATABASES - DATABASES) as usize] = [
+    "db16", "db17", "db18", "db19", "db20", "db21", "db22", "db23", "db24", "db25", "db26", "db27", "db28", "db29",
+    "db30", "db31",
+];
+
+/// The sharded database with this number.
 ///
 /// # Errors
 /// The answer, if there is none with this number.
 pub fn database_of(number: &[u8]) -> Result<u8, Reply> {
+    database_below(DATABASES, number)
+}
+
+/// The database that `SELECT` names.
+pub(crate) fn any_database_of(number: &[u8]) -> Result<u8, Reply> {
+    database_below(ALL_DATABASES, number)
+}
+
+fn database_below(end: u8, number: &[u8]) -> Result<u8, Reply> {
     let number = run::integer(number)?;
-    let database = u8::try_from(number).ok().filter(|database| *database < DATABASES);
+    let database = u8::try_from(number).ok().filter(|database| *database < end);
     database.ok_or_else(|| Reply::error("DB index is out of range"))
 }
 
@@ -54,7 +72,8 @@ pub(crate) fn check_key(key: &[u8]) -> Result<(), Reply> {
 }
 
 /// How errors about keys with different key hashes end.
-pub(crate) const SAME_TAG_ADVICE: &str = "give the keys the same {tag}, for example with a key prefix such as {jobs}";
+pub(crate) const SAME_TAG_ADVICE: &str = "give the keys the same {tag}, for example with a key prefix such as {jobs}, \
+     or use one of the databases 16 to 31, whose keys live together";
 
 pub(crate) fn cross_slot() -> Reply {
     Reply::Error(format!("CROSSSLOT Keys in request don't hash to the same slot: {SAME_TAG_ADVICE}"))
@@ -67,6 +86,23 @@ pub fn tag(key: &[u8]) -> &[u8] {
         rest.iter().position(|byte| *byte == b'}').map(|close| &rest[..close])
     });
     tag.filter(|tag| !tag.is_empty()).unwrap_or(key)
+}
+
+/// The bytes whose hash is the key hash of all keys in a database. `None` if it is sharded.
+pub(crate) fn common_routing_key(database: u8) -> Option<&'static [u8]> {
+    Some(UNSHARDED.get(usize::from(database.checked_sub(DATABASES)?))?.as_bytes())
+}
+
+/// The bytes whose hash is the key hash of a key.
+pub fn routing_key(database: u8, key: &[u8]) -> &[u8] {
+    common_routing_key(database).unwrap_or_else(|| tag(key))
+}
+
+/// Whether all these keys have one key hash.
+pub(crate) fn live_together<'a>(database: u8, keys: impl IntoIterator<Item = &'a Bytes>) -> bool {
+    let mut routing_keys = keys.into_iter().map(|key| routing_key(database, key));
+    let first = routing_keys.next();
+    routing_keys.all(|other| Some(other) == first)
 }
 
 /// The key under which a store keeps a key of a database. No map has a name of this form.
@@ -96,6 +132,15 @@ mod tests {
             ("a{{b}}", "{b"),
         ] {
             assert_eq!(tag(key.as_bytes()), expected.as_bytes(), "{key}");
+        }
+    }
+
+    /// Data files have the key hashes.
+    #[test]
+    fn the_routing_keys_of_unsharded_databases_stay_the_same() {
+        assert_eq!(routing_key(15, b"{a}b"), b"a");
+        for database in 16..32 {
+            assert_eq!(routing_key(database, b"{a}b"), format!("db{database}").as_bytes());
         }
     }
 }

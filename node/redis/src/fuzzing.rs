@@ -20,5 +20,5 @@ pub fn check_decoders(input: &[u8]) {
     assert_round_trip::<Slip>(input, buffer);
     assert_round_trip::<Waiter>(input, buffer);
     assert_round_trip::<Transfer>(input, buffer);
-    assert_round_trip::<Keyspace>(input, buffer);
+    _ = Keyspace::decode(input);
 }

@@ -2,7 +2,9 @@
 //!
 //! Client libraries send `INFO` with each new connection, and a count asks every member. So a node reuses a recent result.
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use swimring_membership::codec;
 use swimring_runtime::service::{Entry, Request, ServiceError, handler};
 use swimring_values::encode;
 use swimring_values::replica::stored::entries::KeyCounts;
@@ -11,7 +13,7 @@ use tokio::sync::Mutex;
 use tokio::task::yield_now;
 use tokio::time::Instant;
 
-use crate::commands::DATABASES;
+use crate::commands::{ALL_DATABASES, DATABASES};
 
 /// The service that answers with the [`Keyspace`] of its node. Since 0.1.3.
 pub(crate) const SERVICE: &str = "swimring.redis.keyspace";
@@ -27,10 +29,34 @@ pub(super) struct KeyCount {
 }
 
 /// The keys of each database.
-#[derive(Copy, Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Keyspace(pub(super) [KeyCount; DATABASES as usize]);
+#[derive(Copy, Clone, PartialEq, Debug, Default)]
+pub(super) struct Keyspace(pub(super) [KeyCount; ALL_DATABASES as usize]);
+
+/// Asks for all databases. 0.1.5 sends an empty question, and knows only the sharded ones.
+pub(super) fn question() -> Bytes {
+    encode(&ALL_DATABASES)
+}
 
 impl Keyspace {
+    fn encode_for(&self, question: &[u8]) -> Bytes {
+        let databases = if question.is_empty() { DATABASES } else { ALL_DATABASES };
+        let mut bytes = Vec::new();
+        for count in &self.0[..databases.into()] {
+            codec::encode(count, &mut bytes);
+        }
+        bytes.into()
+    }
+
+    pub(super) fn decode(mut bytes: &[u8]) -> Option<Self> {
+        let mut keyspace = Self::default();
+        for count in &mut keyspace.0 {
+            if !bytes.is_empty() {
+                (*count, bytes) = codec::decode_long_prefix(bytes).ok()?;
+            }
+        }
+        Some(keyspace)
+    }
+
     pub(super) fn add(&mut self, other: Self) {
         for (sum, count) in self.0.iter_mut().zip(other.0) {
             sum.keys += count.keys;
@@ -57,9 +83,9 @@ impl CachedKeyspace {
 }
 
 pub(super) fn service(store: Store) -> Entry {
-    let answer = move |_: Request| {
+    let answer = move |request: Request| {
         let store = store.clone();
-        async move { Ok::<_, ServiceError>(encode(&count_own(&store).await)) }
+        async move { Ok::<_, ServiceError>(count_own(&store).await.encode_for(&request.body)) }
     };
     Entry::new(handler(answer)).everywhere()
 }
@@ -85,8 +111,6 @@ pub(super) async fn count_own(store: &Store) -> Keyspace {
 
 #[cfg(test)]
 mod tests {
-    use swimring_membership::codec;
-
     use super::*;
 
     /// Nodes of all later releases have to read these.
@@ -96,7 +120,8 @@ mod tests {
         keyspace.0[1] = KeyCount { keys: 3, expiring: 2 };
         let bytes = [&[0, 0, 3, 2][..], &[0; 28]].concat();
         assert_eq!(SERVICE, "swimring.redis.keyspace");
-        assert_eq!(encode(&keyspace), bytes);
-        assert_eq!(codec::decode(&bytes), Ok(keyspace));
+        assert_eq!(keyspace.encode_for(b""), bytes);
+        assert_eq!(Keyspace::decode(&bytes), Some(keyspace));
+        assert_eq!(keyspace.encode_for(&question()), [&bytes[..], &[0; 32]].concat());
     }
 }

@@ -36,6 +36,8 @@ mod scripts;
 #[cfg(feature = "clients")]
 pub mod service;
 #[cfg(feature = "clients")]
+mod signals;
+#[cfg(feature = "clients")]
 pub mod transfer;
 #[cfg(feature = "clients")]
 mod waiting;

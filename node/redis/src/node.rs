@@ -9,13 +9,17 @@ use swimring_values::store::Store;
 use swimring_values::watches::{Streams, Subject};
 
 use crate::channels::{self, Channels};
+use crate::clients::listing::{self, ClientLists};
 use crate::clients::repeating::WriteIds;
 use crate::clients::sharing::Sharing;
 use crate::clients::statistics::Statistics;
 use crate::clients::{Releases, renames};
+use crate::commands::DATABASES;
+use crate::commands::reply::Reply;
 use crate::keyspace::{self, CachedKeyspace};
 use crate::known_scripts::{self, KnownScripts};
 use crate::parcels::{self, Parcels};
+use crate::signals::Consumers;
 use crate::transfer::{export, import};
 use crate::waiting::{self, Waiter};
 use crate::{key_listing, service};
@@ -28,6 +32,8 @@ pub(crate) struct Common {
     pub(crate) scripts: Arc<KnownScripts>,
     /// The commands that wait for a call to their owner.
     pub(crate) sharing: Sharing,
+    pub(crate) consumers: Arc<Consumers>,
+    pub(crate) client_lists: Arc<ClientLists>,
     pub(crate) write_ids: WriteIds,
     pub(crate) releases: Releases,
     pub(crate) waiters: Streams<Waiter>,
@@ -46,17 +52,10 @@ impl RedisSetup {
         let common = Common::default();
         node.add_service(channels::SERVICE, channels::service(Arc::clone(&common.channels)));
         node.add_service(known_scripts::SERVICE, known_scripts::service(Arc::clone(&common.scripts)));
+        node.add_service(listing::SERVICE, listing::service(Arc::clone(&common.client_lists)));
         if let Some(store) = store {
-            node.add_service(
-                service::SERVICE,
-                service::service(
-                    store.clone(),
-                    Arc::clone(&common.channels),
-                    Arc::clone(&common.scripts),
-                    common.parcels.clone(),
-                ),
-            );
-            node.add_stream_service(Waiter::SERVICE, waiting::service(store.clone()));
+            node.add_service(service::SERVICE, service::service(store.clone(), &common));
+            node.add_stream_service(Waiter::SERVICE, waiting::service(store.clone(), Arc::clone(&common.consumers)));
             node.add_service(key_listing::SERVICE, key_listing::service(store.clone()));
             node.add_service(renames::SERVICE, renames::service(store.clone()));
             node.add_service(keyspace::SERVICE, keyspace::service(store.clone()));
@@ -95,6 +94,14 @@ impl Redis {
 
     pub(crate) fn has_patches(&self) -> bool {
         self.store().is_some_and(Store::has_patches)
+    }
+
+    /// A member of an earlier release would look for the keys of an unsharded database at other key hashes.
+    pub(crate) fn check_database(&self, database: u8) -> Result<(), Reply> {
+        if database < DATABASES || self.has_patches() {
+            return Ok(());
+        }
+        Err(Reply::error("the databases 16 to 31 are not available until all nodes of the cluster are upgraded"))
     }
 
     pub(crate) fn store(&self) -> Option<&Store> {

@@ -145,7 +145,7 @@ impl Reason {
             Self::ModuleData => ("module_data", "settings and indexes of modules have no use in Swimring"),
             Self::KeyLength => ("key_length", "a key has 1 to 1,024 bytes"),
             Self::ValueLength => ("value_length", "a value has at most 15 MiB, and a collection under --majority 2 GB"),
-            Self::Database => ("database", "the databases are 0 to 15"),
+            Self::Database => ("database", "the databases are 0 to 31"),
             Self::Full => ("full", "the owner has no room; add nodes or raise their limits, and import again"),
             Self::EarlierRelease => {
                 ("earlier_release", "a member runs a release that cannot store it; upgrade it, and import again")

@@ -23,9 +23,12 @@ use super::lua::{self, Limits};
 use crate::commands::gaps::may_be_missing;
 use crate::commands::reply::Reply;
 use crate::commands::run::full;
-use crate::commands::{header, stored_key};
+use crate::commands::{DATABASES, header, stored_key};
 use crate::known_scripts::KnownScripts;
+use crate::node::Common;
+use crate::parcels::Parcels;
 use crate::service::BatchReplies;
+use crate::signals::{Consumers, held};
 
 mod program;
 mod running;
@@ -75,6 +78,8 @@ pub(super) struct Runner {
     store: Store,
     channels: Arc<Channels>,
     pub(super) scripts: Arc<KnownScripts>,
+    pub(super) consumers: Arc<Consumers>,
+    pub(super) parcels: Parcels,
     turns: Turns,
     /// Draws the seed of each program. Seeded by the node's `System` when the first one arrives.
     seeds: Lock<Option<Rng>>,
@@ -90,8 +95,16 @@ enum Commit {
 }
 
 impl Runner {
-    pub(super) fn new(store: Store, channels: Arc<Channels>, scripts: Arc<KnownScripts>) -> Self {
-        Self { store, channels, scripts, turns: Turns::default(), seeds: Lock::default() }
+    pub(super) fn new(store: Store, common: &Common) -> Self {
+        Self {
+            store,
+            channels: Arc::clone(&common.channels),
+            scripts: Arc::clone(&common.scripts),
+            consumers: Arc::clone(&common.consumers),
+            parcels: common.parcels.clone(),
+            turns: Turns::default(),
+            seeds: Lock::default(),
+        }
     }
 
     fn draw_seed(&self) -> u64 {
@@ -106,7 +119,8 @@ impl Runner {
             return Ok(Step::Elsewhere);
         };
         finish(&self.store, &self.channels, copied, messages).await?;
-        Ok(Step::Done(answer))
+        let calls = self.store.calls().ok_or("the node has ended")?;
+        Ok(Step::Done(self.parcels.wrap(&calls, answer)))
     }
 
     async fn run_until_stored(
@@ -117,7 +131,7 @@ impl Runner {
         let tier = if is_long { Tier::Background } else { Tier::Quick };
         let mut attempt = Attempt { tier, seed: self.draw_seed(), refused: OrderedMap::new() };
         // Scripts without keys share one key hash, and have nothing to do with each other.
-        let has_keys = program.scripts().any(|script| !script.keys.is_empty());
+        let has_keys = program.database >= DATABASES || program.scripts().any(|script| !script.keys.is_empty());
         let _turn = if has_keys { Some(self.turns.take(program.request.hash).await) } else { None };
         let mut reservation = None;
         let mut has_conflicted = false;
@@ -181,7 +195,7 @@ impl Runner {
         let program = Arc::clone(program);
         let attempt = attempt.clone();
         let run = move || {
-            let mut running = Running::new(&program, &attempt, &runner.store, &runner.channels);
+            let mut running = Running::new(&program, &attempt, &runner);
             running.advance(program.steps.len());
             running.finish()
         };
@@ -189,11 +203,16 @@ impl Runner {
     }
 
     async fn run_quick(&self, program: &Program, attempt: &Attempt) -> RunResult {
-        let mut running = Running::new(program, attempt, &self.store, &self.channels);
+        let mut running = Running::new(program, attempt, self);
         while running.advance(STEPS_AT_ONCE) {
             tokio::task::yield_now().await;
         }
         running.finish()
+    }
+
+    fn is_signal(&self, now: Instant, program: &Program, done: &RunResult) -> bool {
+        let Ending::Answer(_, messages) = &done.ending else { return false };
+        !messages.is_empty() || done.has_pushed && self.consumers.may_exist(now, &self.store, program.request.hash)
     }
 
     /// Also needed without changes: the run has read its keys one after another, perhaps before this node served them.
@@ -201,7 +220,10 @@ impl Runner {
         let watched = program.watched.iter().map(|(key, _)| stored_key(program.database, key));
         let others = Vec::from_iter(watched.chain(program.ticket.map(|ticket| ticket.id.key(program.request.hash))));
         let names = Vec::from_iter(done.transaction.names().chain(others.iter().map(Vec::as_slice)));
-        let commit = |replica: &mut Replica, now| store(replica, now, program, done, self.store.copies());
+        let commit = |replica: &mut Replica, now| {
+            let is_held = program.is_early && self.is_signal(now, program, done);
+            store(replica, now, program, done, self.store.copies(), is_held)
+        };
         match self.store.attempt(&program.request, &names, mode, commit) {
             Ok(done) => return Step::Done(done),
             Err(Retry::Elsewhere) => return Step::Elsewhere,
@@ -213,8 +235,15 @@ impl Runner {
     }
 }
 
-fn store(replica: &mut Replica, now: Instant, program: &Program, done: &RunResult, copies: u8) -> Commit {
-    let RunResult { transaction, ending } = done;
+fn store(
+    replica: &mut Replica,
+    now: Instant,
+    program: &Program,
+    done: &RunResult,
+    copies: u8,
+    is_held: bool,
+) -> Commit {
+    let RunResult { transaction, ending, .. } = done;
     let key_hash = program.request.hash;
     let refuse = |error: Reply| Commit::Instead(Some(vec![Some(error); program.steps.len()]));
     if transaction.names().any(|name| replica.refuses(key_hash, name, copies)) {
@@ -222,6 +251,14 @@ fn store(replica: &mut Replica, now: Instant, program: &Program, done: &RunResul
     }
     if let Some(mut recalled) = program.ticket.and_then(|ticket| ticket.recall(replica, key_hash)) {
         return Commit::Instead(Some(program.steps.iter().map(|_| Some(recalled.take_next())).collect()));
+    }
+    if is_held {
+        let replies = Some(vec![Some(held()); program.steps.len()]);
+        // Its node sends it again with another id, so an earlier attempt must not run.
+        if let Some(ticket) = program.ticket.filter(|ticket| ticket.is_repeated) {
+            replica.remember(now, key_hash, ticket.id, &encode(&replies), copies);
+        }
+        return Commit::Instead(replies);
     }
     let version_of = |key| replica.get(now, key_hash, &stored_key(program.database, key)).map_or(0, Entry::version);
     if program.watched.iter().any(|(key, version)| version_of(key) != *version) {

@@ -23,16 +23,15 @@ use swimring_values::store::{Caller, Copied, Mode, Replica, Step, Store};
 pub(crate) use self::shared::SharedBatch;
 use self::tickets::RecalledReplies;
 pub(crate) use self::tickets::{Ticket, Tickets};
-use crate::channels::Channels;
 use crate::commands::gaps::may_be_missing;
 use crate::commands::reply::Reply;
 use crate::commands::run::{Database, full, is_internal};
 use crate::commands::split::Command;
 use crate::commands::table::{Since, count_keys, find};
-use crate::commands::{inline_key, tag};
-use crate::known_scripts::KnownScripts;
-use crate::parcels::Parcels;
+use crate::commands::{inline_key, routing_key};
+use crate::node::Common;
 use crate::scripts::{Program, Runner};
+use crate::signals::{held, is_pop};
 
 mod shared;
 mod tickets;
@@ -58,15 +57,19 @@ impl<'a> Batch<'a> {
     /// Encodes the batch with this node's time of day. The owner judges absolute times by that, so its own clock may be wrong.
     /// An owner with 0.1.1 uses its own clock.
     pub fn encode(&self, clock: &Clock) -> Bytes {
-        self.encode_with(clock, &[])
+        self.encode_with(clock, &[], false)
     }
 
-    pub(crate) fn encode_with(&self, clock: &Clock, tickets: &[(usize, Ticket)]) -> Bytes {
+    /// `is_early`: see [`signals`](crate::signals).
+    pub(crate) fn encode_with(&self, clock: &Clock, tickets: &[(usize, Ticket)], is_early: bool) -> Bytes {
         let bytes = self.commands.iter().flatten().map(|argument| argument.0.len()).sum();
         let mut body = encode_long(&(self, Some(unix_ms(clock))), self.commands.len(), bytes);
-        if !tickets.is_empty() {
+        if !tickets.is_empty() || is_early {
             let further_clients: &[usize] = &[];
             codec::encode(&(further_clients, tickets), &mut body);
+        }
+        if is_early {
+            codec::encode(&is_early, &mut body);
         }
         body.into()
     }
@@ -88,6 +91,8 @@ struct Senders {
     further_clients: Vec<usize>,
     /// Since 0.1.5.
     tickets: Tickets,
+    /// Since 0.1.6. Earlier writes of the connection have not ended, so [signals](crate::signals) must not run.
+    is_early: bool,
 }
 
 impl Senders {
@@ -106,7 +111,8 @@ impl<'a> ReceivedBatch<'a> {
         let unix_ms = codec::decode_appended(&mut rest);
         let further_clients = codec::decode_appended(&mut rest);
         let tickets = codec::decode_appended(&mut rest);
-        Ok(Self { batch, unix_ms, senders: Senders { further_clients, tickets } })
+        let is_early = codec::decode_appended(&mut rest);
+        Ok(Self { batch, unix_ms, senders: Senders { further_clients, tickets, is_early } })
     }
 }
 
@@ -123,19 +129,18 @@ pub(crate) const COMMANDS_MAX: usize = 256;
 const ANSWER_BYTES_MAX: usize = 1 << 20;
 const WORK_BYTES_MAX: usize = 16 << 20;
 /// Hard limits for the commands at one key hash. They hold the store's lock, so the rest fails with `TRYAGAIN`.
-const TOGETHER_ANSWER_BYTES_MAX: usize = 64 << 20;
+pub(crate) const TOGETHER_ANSWER_BYTES_MAX: usize = 64 << 20;
 const TOGETHER_WORK_BYTES_MAX: usize = 1 << 30;
 
 /// A list that usually needs no allocation.
 type Few<T> = SmallVec<[T; 6]>;
 
 /// The service that runs commands.
-pub(crate) fn service(store: Store, channels: Arc<Channels>, scripts: Arc<KnownScripts>, parcels: Parcels) -> Entry {
-    let runner = Arc::new(Runner::new(store.clone(), channels, scripts));
+pub(crate) fn service(store: Store, common: &Common) -> Entry {
+    let runner = Arc::new(Runner::new(store.clone(), common));
     let answer = move |request: Request| {
         let store = store.clone();
         let runner = Arc::clone(&runner);
-        let parcels = parcels.clone();
         async move {
             let ReceivedBatch { batch, unix_ms, senders } = ReceivedBatch::decode(&request.body)?;
             let unix_ms = unix_ms.or_else(|| unix_ms_of(&store)).ok_or("the node has ended")?;
@@ -143,14 +148,15 @@ pub(crate) fn service(store: Store, channels: Arc<Channels>, scripts: Arc<KnownS
                 return Err("there is no key".into());
             }
             let step = if !senders.are_several() && Program::is_needed_for(&batch) {
-                let Some(program) = Program::of(&batch, unix_ms, senders.ticket_at(0), &request, &runner.scripts)
+                let Some(mut program) = Program::of(&batch, unix_ms, senders.ticket_at(0), &request, &runner.scripts)
                 else {
                     return Ok(encode(&BatchReplies::Some(Vec::new())));
                 };
-                count_scripts(&store, &program, batch.database);
+                program.is_early = senders.is_early;
+                count_steps(&store, &program, batch.database);
                 Box::pin(runner.run(program)).await?
             } else {
-                run_batch(&store, &parcels, &request, &batch, unix_ms, &senders).await?
+                run_batch(&store, &runner, &request, &batch, unix_ms, &senders).await?
             };
             match step {
                 Step::Done(answers) => Ok(answers),
@@ -162,7 +168,7 @@ pub(crate) fn service(store: Store, channels: Arc<Channels>, scripts: Arc<KnownS
     Entry::built_in(answer).quick().uncounted()
 }
 
-fn count_scripts(store: &Store, program: &Program, database: u8) {
+fn count_steps(store: &Store, program: &Program, database: u8) {
     let Some(calls) = store.calls() else { return };
     let mut served = calls.served_counter();
     for key in program.main_keys() {
@@ -188,7 +194,7 @@ fn label(database: u8) -> String {
 /// Runs commands. Returns their encoded [`BatchReplies`] once the copies exist.
 async fn run_batch(
     store: &Store,
-    parcels: &Parcels,
+    Runner { parcels, consumers, .. }: &Runner,
     request: &Request,
     batch: &Batch<'_>,
     unix_ms: i64,
@@ -196,7 +202,11 @@ async fn run_batch(
 ) -> Result<Step<Bytes>, HandlerError> {
     let number = batch.database;
     let calls = store.calls().ok_or("the node has ended")?;
-    let key_hashes: Few<_> = batch.commands.iter().map(|command| calls.hash(tag(command[1].0))).collect();
+    let key_hashes: Few<_> =
+        batch.commands.iter().map(|command| calls.hash(routing_key(number, command[1].0))).collect();
+    for (_, key_hash) in batch.commands.iter().zip(&key_hashes).filter(|(command, _)| is_pop(command[0].0)) {
+        consumers.note(request.received, *key_hash);
+    }
     let is_shared = senders.are_several();
     // A reply may hold popped elements, so it has to arrive whatever its length. 0.1.4 cannot fetch it.
     let sends_parcels = store.has_queues();
@@ -230,7 +240,8 @@ async fn run_batch(
         }
         let commands = batch.commands.iter().map(|command| command.iter().map(|argument| argument.0).collect());
         let commands = key_hashes.iter().copied().zip(commands);
-        let (replies, copied) = run_all(store, &calls, &mut database, commands, senders, basis);
+        let is_held = |key_hash| senders.is_early && consumers.may_exist(now, store, key_hash);
+        let (replies, copied) = run_all(store, &calls, &mut database, commands, senders, basis, is_held);
         (shared::encode_within(replies, bytes_max), copied)
     };
     let Step::Done(((answers, copied), _)) = store.run(request, &[] as &[&[u8]], mode, run).await else {
@@ -259,7 +270,7 @@ pub(crate) fn run_now(
         // `run_all` sets the key hash for each command.
         let mut database =
             Database { store: replica, now, unix_ms, place: KeyHash(0), number, copies: store.copies(), writer: None };
-        run_all(store, calls, &mut database, commands, &Senders::default(), Basis::Nothing)
+        run_all(store, calls, &mut database, commands, &Senders::default(), Basis::Nothing, |_| false)
     })
 }
 
@@ -274,6 +285,8 @@ enum Decision {
     Full,
     /// They get no reply, and the client's node sends them again.
     Postpone,
+    /// They have come early, and are a signal.
+    Hold,
 }
 
 /// Commands with a ticket, while they run.
@@ -303,6 +316,7 @@ fn run_all<'a>(
     commands: impl ExactSizeIterator<Item = (KeyHash, Few<&'a [u8]>)> + Clone,
     senders: &Senders,
     basis: Basis,
+    is_held: impl Fn(KeyHash) -> bool,
 ) -> (Vec<Option<Reply>>, Copied) {
     let number = database.number;
     let is_shared = senders.are_several();
@@ -353,10 +367,15 @@ fn run_all<'a>(
                     }
                 }
             }
+            // The receipt of a repeated write also records this, so that no earlier attempt can run.
+            if matches!(decision, Decision::Run(_)) && is_held(key_hash) {
+                decision = Decision::Hold;
+            }
         }
         replies.push(match decision {
             Decision::Recall(ref mut recalled) => Some(recalled.take_next()),
             Decision::Postpone => None,
+            Decision::Hold => Some(held()),
             Decision::Full => Some(full()),
             Decision::Refuse => {
                 refused.push(at);
@@ -390,7 +409,7 @@ fn is_available(database: &Database<'_, Caller>, command: &[u8]) -> bool {
     database.store.access(database.place) == Access::Served && !is_blocked
 }
 
-fn too_much() -> Reply {
+pub(crate) fn too_much() -> Reply {
     Reply::Error("TRYAGAIN it has not run: the commands before it have used too much of large values".into())
 }
 
@@ -459,6 +478,9 @@ mod tests {
         ];
         let hex = |bytes: &Bytes| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
         assert_eq!(bytes.each_ref().map(hex), GOLDEN);
+        let early = [&*bytes[0], &[0, 0, 1]].concat();
+        assert!(ReceivedBatch::decode(&early).unwrap().senders.is_early);
+        assert_eq!(*encode(&held()), [9, 0]);
     }
 
     const GOLDEN: [&str; 2] = [

@@ -22,7 +22,8 @@ use tokio::sync::{Notify, oneshot};
 use self::line::{Line, Place, Supply};
 use crate::commands::blocking::Need;
 use crate::commands::streams::Stream;
-use crate::commands::{stored_key, tag};
+use crate::commands::{routing_key, stored_key};
+use crate::signals::{CONSUMER_COUNTS_FOR, Consumers};
 
 mod line;
 
@@ -45,6 +46,7 @@ impl Subject for Waiter {
 
 struct Lines {
     store: Store,
+    consumers: Arc<Consumers>,
     /// By stored key. Each has a task, which removes it.
     open: Lock<OrderedMap<Vec<u8>, OpenLine>>,
 }
@@ -76,8 +78,8 @@ impl Drop for Registration<'_> {
     }
 }
 
-pub(crate) fn service(store: Store) -> StreamService {
-    let lines = Arc::new(Lines { store, open: Lock::default() });
+pub(crate) fn service(store: Store, consumers: Arc<Consumers>) -> StreamService {
+    let lines = Arc::new(Lines { store, consumers, open: Lock::default() });
     StreamService::new(true, move |stream| {
         let lines = Arc::clone(&lines);
         watches::serve(stream, move |waiter| Arc::clone(&lines).wait(waiter))
@@ -93,10 +95,11 @@ impl Lines {
 
     fn join(self: &Arc<Self>, calls: &Arc<Calls>, waiter: &Waiter) -> Registration<'_> {
         let key = stored_key(waiter.database, &waiter.key.0);
+        let key_hash = calls.hash(routing_key(waiter.database, &waiter.key.0));
         let (waker, woken) = oneshot::channel();
         let mut all = self.open.lock();
         let open = all.entry(key.clone()).or_insert_with(|| {
-            calls.spawn(Arc::clone(self).attend(Arc::clone(calls), calls.hash(tag(&waiter.key.0)), key.clone()));
+            calls.spawn(Arc::clone(self).attend(Arc::clone(calls), key_hash, key.clone()));
             OpenLine::default()
         });
         let place = open.line.join(waiter.need, waiter.since_us, waker);
@@ -108,6 +111,7 @@ impl Lines {
     async fn attend(self: Arc<Self>, calls: Arc<Calls>, key_hash: KeyHash, key: Vec<u8>) {
         loop {
             let now = calls.clock.now();
+            self.consumers.note(now, key_hash);
             let (watcher, written) = caller();
             let supply = self.store.change(|replica| {
                 replica.set_key_watcher(key_hash, &key, Some(watcher));
@@ -117,11 +121,12 @@ impl Lines {
                 calls.clock.wait_until(now + PAUSE_AFTER_MOVE).await;
             }
             let Some((changed, again_at)) = self.offer(now, key_hash, &key, supply) else { return };
+            let noted_again_at = now + CONSUMER_COUNTS_FOR / 2;
             tokio::select! {
                 biased;
                 _ = written => {}
                 () = changed.notified() => {}
-                () = calls.clock.wait_for(again_at) => {}
+                () = calls.clock.wait_until(again_at.map_or(noted_again_at, |at| at.min(noted_again_at))) => {}
             }
         }
     }

@@ -12,6 +12,7 @@ use swimring::server::admin::AdminAddress;
 use swimring::server::transfer::{PARCEL_TIMEOUT, PATIENCE};
 
 use self::export::Source;
+use self::renumbering::{Change, Renumbering};
 use super::consent::Consent;
 use super::value_parsers::{path, switch};
 use super::{AdminArgs, Failure, INTERNAL_ERROR, PROBLEM_FOUND, REFUSED, client};
@@ -19,6 +20,7 @@ use super::{AdminArgs, Failure, INTERNAL_ERROR, PROBLEM_FOUND, REFUSED, client};
 mod destination;
 mod export;
 mod import;
+mod renumbering;
 mod saved_files;
 
 #[derive(Subcommand)]
@@ -34,6 +36,9 @@ pub(super) enum Transfer {
         /// aside. Can be repeated for several nodes; the latest version of a key wins
         #[arg(long, value_name = "PATH", value_parser = path())]
         from: Vec<PathBuf>,
+        /// Give a Redis database another number in the file, such as 16=0. Can be repeated
+        #[arg(long, value_name = "FROM=TO", value_parser = Change::parse)]
+        database: Vec<Change>,
         #[command(flatten)]
         options: AdminArgs,
     },
@@ -44,6 +49,9 @@ pub(super) enum Transfer {
         /// Replace the values of keys that exist; by default, they are kept
         #[arg(long, env = "SWIMRING_REPLACE", value_parser = switch)]
         replace: bool,
+        /// Import a Redis database of the file into another one, such as 0=16. Can be repeated
+        #[arg(long, value_name = "FROM=TO", value_parser = Change::parse)]
+        database: Vec<Change>,
         #[command(flatten)]
         consent: Consent,
         #[command(flatten)]
@@ -54,22 +62,29 @@ pub(super) enum Transfer {
 pub(super) fn run(transfer: &Transfer) -> Result<ExitCode, Failure> {
     let runtime = super::client_runtime()?;
     match transfer {
-        Transfer::Export { file, from, options, .. } if !from.is_empty() => {
-            runtime.block_on(export_saved_files(from, file, options.json))
+        Transfer::Export { file, from, database, options, .. } if !from.is_empty() => {
+            runtime.block_on(export_saved_files(from, &Renumbering::of(database)?, file, options.json))
         }
-        Transfer::Export { file, allow_dead, options, .. } => {
+        Transfer::Export { file, allow_dead, database, options, .. } => {
             let source = Source::Cluster { node: &Endpoint::of(options)?, allow_dead: *allow_dead };
-            runtime.block_on(export::run(source, file, options.json)).map(|()| ExitCode::SUCCESS)
+            let renumbering = Renumbering::of(database)?;
+            runtime.block_on(export::run(source, &renumbering, file, options.json)).map(|()| ExitCode::SUCCESS)
         }
-        Transfer::Import { file, replace, consent, options } => {
-            runtime.block_on(import::run(&Endpoint::of(options)?, file, *replace, consent, options.json))
+        Transfer::Import { file, replace, database, consent, options } => {
+            let renumbering = Renumbering::of(database)?;
+            runtime.block_on(import::run(&Endpoint::of(options)?, file, &renumbering, *replace, consent, options.json))
         }
     }
 }
 
-async fn export_saved_files(from: &[PathBuf], file: &Path, json: bool) -> Result<ExitCode, Failure> {
+async fn export_saved_files(
+    from: &[PathBuf],
+    renumbering: &Renumbering,
+    file: &Path,
+    json: bool,
+) -> Result<ExitCode, Failure> {
     let contents = saved_files::Contents::read(from)?;
-    export::run(Source::Files(&contents.values), file, json).await?;
+    export::run(Source::Files(&contents.values), renumbering, file, json).await?;
     Ok(if contents.is_damaged { ExitCode::from(PROBLEM_FOUND) } else { ExitCode::SUCCESS })
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use swimring_membership::ordered::sort_by_key;
-use swimring_redis::commands::tag;
+use swimring_redis::commands::routing_key;
 use swimring_values::replica::GROUPS_LOG2;
 use swimring_values::replica::stored::counter::KEYS_WITH_KINDS;
 use swimring_values::replica::stored::entity;
@@ -73,10 +73,10 @@ impl Largest {
             let bytes = entry.memory();
             keep_if_large(&mut self.keys, bytes, || Large { keys: 1, bytes, ..named(stored) });
             if let [KEYS_WITH_KINDS, database, key @ ..] = stored
-                && tag(key) != key
+                && routing_key(*database, key) != key
             {
-                let of_tag = tags.entry((*database, tag(key).to_vec()));
-                let sum = of_tag.or_insert_with(|| Large { name: text(tag(key)), ..named(stored) });
+                let of_tag = tags.entry((*database, routing_key(*database, key).to_vec()));
+                let sum = of_tag.or_insert_with(|| Large { name: text(routing_key(*database, key)), ..named(stored) });
                 sum.keys += 1;
                 sum.bytes += bytes;
             }

@@ -45,6 +45,7 @@ mod several;
 mod showing;
 mod sockets;
 mod supervisor;
+mod switching;
 mod system;
 mod tokens;
 mod upgrades;

@@ -89,7 +89,7 @@ fn libraries_learn_what_they_ask_of_the_server_and_its_clients() {
     let a = testbed.node("a", &[], REDIS);
     assert_eq!(
         talk(&a, "CONFIG GET max*-policy databases\nCONFIG GET nothing"),
-        "*4 $9 databases $2 16 $16 maxmemory-policy $10 noeviction *0"
+        "*4 $9 databases $2 32 $16 maxmemory-policy $10 noeviction *0"
     );
     let info = talk(&a, "INFO server memory");
     assert!(["redis_mode:standalone", "uptime_in_seconds:", "maxmemory:"].iter().all(|field| info.contains(field)));

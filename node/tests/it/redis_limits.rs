@@ -84,7 +84,7 @@ fn what_a_client_makes_a_node_build_has_a_limit() {
     let large = "x".repeat(1 << 20);
     let repeating = [&["HMGET", "hash"], &["field"; 4_000][..]].concat();
     assert!(ask(&a, &[&["HSET", "hash", "field", &large], &repeating]).contains("more than 16 MiB"));
-    let answers = talk(&a, &format!("MULTI\n{}EXEC", "HGET hash field\nPING\n".repeat(70)));
+    let answers = talk(&a, &format!("MULTI\n{}EXEC", "HGET hash field\nTIME\n".repeat(70)));
     assert!(answers.ends_with("have more than 64 MiB") && answers.len() < 66 << 20);
     let empty = [&["RPUSH", "list"], &vec![""; 600_000][..]].concat();
     assert!(ask(&a, &[&["MULTI"], &empty, &empty]).contains("1,048,576 arguments"));

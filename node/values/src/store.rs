@@ -2,8 +2,8 @@
 
 use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::path::PathBuf;
-use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 use std::time::Duration;
 
@@ -109,6 +109,8 @@ struct Shared {
     has_collections: AtomicBool,
     has_queues: AtomicBool,
     has_patches: AtomicBool,
+    /// In nanoseconds of the node's clock.
+    ring_changed_at: AtomicU64,
     clients: Arc<ClientMemory>,
     /// Whether this node waits for nodes with saved values, and whether its claims wait for such a node.
     awaits_nodes: AtomicBool,
@@ -191,6 +193,7 @@ impl Store {
             has_collections: AtomicBool::new(false),
             has_queues: AtomicBool::new(false),
             has_patches: AtomicBool::new(false),
+            ring_changed_at: AtomicU64::new(0),
             clients: Arc::default(),
             awaits_nodes: AtomicBool::new(false),
             awaits_files: AtomicBool::new(false),
@@ -287,6 +290,12 @@ impl Store {
     #[doc(hidden)]
     pub fn has_patches(&self) -> bool {
         self.0.has_patches.load(Relaxed)
+    }
+
+    /// When the owners of keys have last changed. Takes no lock.
+    #[doc(hidden)]
+    pub fn ring_changed_at(&self) -> Instant {
+        Instant::from_nanos(self.0.ring_changed_at.load(Relaxed))
     }
 
     fn settings(&self) -> MutexGuard<'_, Settings> {

@@ -85,6 +85,7 @@ impl Request {
             Kind::Stock => self.on_stock().await,
             Kind::List => self.on_list().await,
             Kind::Queue => timeout_at(self.deadline, self.on_queue()).await.unwrap_or(Err(Outcome::Unknown)),
+            Kind::Job => timeout_at(self.deadline, self.on_jobs()).await.unwrap_or(Err(Outcome::Unknown)),
             Kind::Lock => self.on_lock().await,
             Kind::Counter => self.on_counter().await,
             Kind::Transfer => self.on_accounts().await,
@@ -200,6 +201,26 @@ impl Request {
             }
         }
         Ok(found(&lists))
+    }
+
+    /// An update queues a job, and stores its data in the same transaction. A read looks up the data of the last job, as a worker would.
+    async fn on_jobs(&self) -> Result<Answer, Outcome> {
+        let client = redis_client(&self.node);
+        let data_key = |job: usize| format!("data{job}");
+        let read = ["LRANGE", &self.key, "0", "-1"];
+        if self.verb != Verb::Read {
+            let push = ["RPUSH", &self.key, &mark(self.number)];
+            let mut replies = client.pipeline(&[&read, &push, &["SET", &data_key(self.number), "data"]]).await;
+            text_of(replies.swap_remove(1))?;
+            return Ok(Answer::Found(writes(&text_of(replies.swap_remove(0))?)));
+        }
+        let jobs = marks_in(self.pipeline(&[&read]).await?[0].as_bytes());
+        if let Some(last) = jobs.last()
+            && client.pipeline(&[&["GET", &data_key(*last)]]).await == [Reply::Null]
+        {
+            return Ok(Answer::Found(Found::HalfOf(*last)));
+        }
+        Ok(Answer::Found(Found::Writes(jobs)))
     }
 
     /// Unlike [`redis`](Self::redis), this is repeated through a failover.

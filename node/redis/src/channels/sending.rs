@@ -23,7 +23,7 @@ use crate::service::ask;
 const REVOKE_AGAIN_AFTER: Duration = Duration::from_millis(100);
 
 /// A message for a channel.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Message {
     pub(crate) kind: Kind,
     pub(crate) name: Vec<u8>,
@@ -39,16 +39,18 @@ pub(super) struct QueuedMessage {
 }
 
 impl Channels {
-    /// Sends a message. Returns how many subscribers have got it, without those at members that are late.
-    pub(crate) async fn publish(self: &Arc<Self>, calls: &Arc<Calls>, message: Message) -> u64 {
+    /// Sends a message at once. The future says how many subscribers have got it, without those at members that are late.
+    pub(crate) fn publish(self: &Arc<Self>, calls: &Arc<Calls>, message: Message) -> impl Future<Output = u64> + use<> {
         let (mut receivers, answers) = self.send(calls, message);
         let deadline = Instant::now() + LATE_AFTER;
-        for answer in answers {
-            if let Ok(Ok(count)) = timeout_at(deadline, answer).await {
-                receivers += count;
+        async move {
+            for answer in answers {
+                if let Ok(Ok(count)) = timeout_at(deadline, answer).await {
+                    receivers += count;
+                }
             }
+            receivers
         }
-        receivers
     }
 
     /// Gives a message to the subscribers here, and queues it for the members that may have some. Returns how many subscribers there are here, and

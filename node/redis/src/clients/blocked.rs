@@ -8,9 +8,9 @@ use swimring_membership::codec::Blob;
 use super::keyed::{self, Keyed, Origin};
 use crate::commands::blocking::{Blocking, Wait};
 use crate::commands::reply::Reply;
+use crate::commands::routing_key;
 use crate::commands::run::CommandResult;
 use crate::commands::split::Command;
-use crate::commands::tag;
 use crate::node::Redis;
 use crate::waiting::Waiter;
 
@@ -50,7 +50,7 @@ pub(super) async fn run(
 /// Waits until the key may have something for a waiter, or has another owner.
 async fn woken(redis: &Redis, waiter: Waiter) {
     let host = redis.host();
-    let key_hash = host.hash(tag(&waiter.key.0));
+    let key_hash = host.hash(routing_key(waiter.database, &waiter.key.0));
     // Without an owner, the next attempt waits for one.
     let Ok(owner) = host.view().value_ring().owner(key_hash) else { return };
     tokio::select! {
@@ -85,7 +85,9 @@ async fn take(origin: Origin<'_>, command: &mut Blocking) -> Result<Option<Reply
         if has_no_taker() {
             break;
         }
-        let reply = run_all(origin, [command.attempt(at)]).await.pop().unwrap_or_default();
+        // A pop is repeated even if its client goes, because only its reply says what to put back.
+        let client = origin.client.filter(|_| !(waits && command.is_pop()));
+        let reply = run_all(Origin { client, ..origin }, [command.attempt(at)]).await.pop().unwrap_or_default();
         if has_no_taker()
             && let Some(push) = command.undo(at, &reply)
         {

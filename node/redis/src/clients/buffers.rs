@@ -105,6 +105,11 @@ impl Share {
         bytes <= READ_BYTES_MIN || self.bytes_of_others() < bytes_max
     }
 
+    /// Counts the commands of a deep pipeline before they are read. Returns false if that would make long commands take turns.
+    pub(super) fn admit_pipeline(&mut self, bytes: usize) -> bool {
+        self.resize(bytes.max(self.bytes), self.buffers.bytes_max.unwrap_or(usize::MAX) / 2)
+    }
+
     pub(super) fn end_turn(&mut self) {
         self.turn = None;
     }

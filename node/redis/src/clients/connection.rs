@@ -1,5 +1,6 @@
 //! The connection of one client: reads its commands, and writes the answers in order.
 
+use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::time::Duration;
@@ -17,6 +18,7 @@ use super::backlog::{self, Sent};
 use super::buffers::{self, Received, Share};
 use super::list::Stage;
 use super::pacing::{self, SHORT_WEIGHT_MAX};
+use super::pipeline::refusal_after;
 use super::session::{Event, Session};
 use super::stream::{Stream, WRITE_TIMEOUT};
 use crate::commands::parser::{CommandLimits, Malformed, Parser};
@@ -27,9 +29,9 @@ use crate::commands::split::Command;
 pub(super) const LIMITS: CommandLimits = CommandLimits { arguments_max: 1 << 20, bytes_max: 15 << 20 };
 /// The limits before the client has sent the password.
 const LIMITS_BEFORE_LOGIN: CommandLimits = CommandLimits { arguments_max: 10, bytes_max: 16 << 10 };
-/// Most commands that run together, and about how many bytes they have. Further ones wait until their answers were sent.
-const TOGETHER_MAX: usize = 32;
-const TOGETHER_SCRIPTS_MAX: usize = 256;
+/// Soft limits for the commands that run together. Further ones wait until their answers were sent, so other clients get their
+/// turns. The weight is below that of a long command.
+const TOGETHER_WEIGHT_MAX: usize = SHORT_WEIGHT_MAX / 4 * 3;
 const TOGETHER_BYTES_MAX: usize = 512 << 10;
 /// How long a client may take to close its end as well.
 const DISCARD_TIMEOUT: Duration = Duration::from_millis(100);
@@ -42,8 +44,10 @@ const BLOCKED_INPUT_BYTES_MAX: usize = 64 << 10;
 const BLOCKED_CHECK_EVERY: Duration = Duration::from_secs(1);
 /// The buffers of an idle client.
 const BUFFER_BYTES: usize = 4 << 10;
-/// How much is read at once from a client that pipelines scripts.
-const SCRIPT_BUFFER_BYTES: usize = 64 << 10;
+/// How much more is read at once from a client whose commands have filled its buffer.
+const PIPELINE_READ_BYTES: usize = 64 << 10;
+/// About how much memory a command takes for each of its arguments while it runs.
+const ARGUMENT_BYTES: usize = 192;
 /// A connection that has had a longer input gets a new buffer when it is idle.
 const KEPT_INPUT_BYTES_MAX: usize = 16 << 10;
 
@@ -55,7 +59,7 @@ struct Connection<'a, S> {
     /// The most bytes that `input` has had in its present buffer.
     input_peak: usize,
     /// The commands that were parsed, and have not run.
-    commands: Vec<Command>,
+    commands: VecDeque<Command>,
     /// Why the input after `commands` cannot be parsed.
     malformed: Option<Malformed>,
     output: Vec<u8>,
@@ -73,7 +77,7 @@ pub(super) async fn serve(stream: impl Stream, session: &mut Session) {
         parser: Parser::default(),
         input: BytesMut::new(),
         input_peak: 0,
-        commands: Vec::new(),
+        commands: VecDeque::new(),
         malformed: None,
         output: Vec::new(),
         has_logged_in: false,
@@ -90,6 +94,9 @@ impl<S: Stream> Connection<'_, S> {
             let malformed = if self.has_commands() { None } else { self.malformed };
             if let Some(malformed) = malformed {
                 Reply::error(malformed).write(false, &mut self.output);
+            }
+            if self.session.has_failed_write() && !self.expects_more() {
+                self.session.forget_failed_write();
             }
             let stage = self.session.stage();
             if self.is_sent_away(stage, has_run) || self.session.is_over() || malformed.is_some() {
@@ -114,7 +121,7 @@ impl<S: Stream> Connection<'_, S> {
     }
 
     fn has_commands(&self) -> bool {
-        !self.commands.is_empty() || self.session.is_blocked()
+        !self.commands.is_empty() || self.session.has_commands()
     }
 
     /// Runs a blocking command. Reads meanwhile, because only that shows when the client goes.
@@ -127,6 +134,12 @@ impl<S: Stream> Connection<'_, S> {
             () = read_until_closed(&mut self.stream, &mut self.input) => {
                 client.note_closed();
                 blocked.await
+            }
+            () = client.killed() => {
+                // A pop may take long to learn what it has to put back.
+                shut_down(&mut self.stream).await;
+                blocked.await;
+                None
             }
             reply = &mut blocked => reply,
         };
@@ -143,18 +156,19 @@ impl<S: Stream> Connection<'_, S> {
         }
         self.has_logged_in |= self.session.is_authenticated();
         self.input_peak = self.input_peak.max(self.input.len());
-        if self.commands.is_empty() {
-            self.malformed = take_commands(&mut self.parser, &mut self.input, self.session, &mut self.commands);
-            self.take_further_scripts();
+        let is_new = !self.has_commands();
+        if is_new {
+            self.take_commands();
         }
-        let has_commands = !self.commands.is_empty();
+        let has_commands = self.has_commands();
         if has_commands {
             self.share.end_turn();
         }
-        if let [command] = &*self.commands
-            && let Some(reply) = self.session.run_single(command).await
+        if is_new
+            && self.commands.len() == 1
+            && let Some(reply) = self.session.run_single(&self.commands[0]).await
         {
-            reply.write(self.session.is_resp3(), &mut self.output);
+            write_replies(self.session, [reply], &mut self.output);
             self.commands.clear();
         } else if has_commands {
             // On the heap, so that the memory that a client needs for single commands is small, and stays in the CPU's cache.
@@ -166,14 +180,47 @@ impl<S: Stream> Connection<'_, S> {
         has_commands
     }
 
-    /// Few scripts fit into the usual buffer, and only those that run together share a wait for the disks.
-    fn take_further_scripts(&mut self) {
-        let pipelines_scripts = matches!(&*self.commands, [_, .., last] if is_script(last));
-        if pipelines_scripts && self.malformed.is_none() && self.input.len() < SCRIPT_BUFFER_BYTES {
-            self.input.reserve(SCRIPT_BUFFER_BYTES);
-            self.stream.read_arrived(&mut self.input);
-            self.malformed = take_commands(&mut self.parser, &mut self.input, self.session, &mut self.commands);
+    /// Takes the commands that have arrived completely, as many as run together. Only those share a wait for the disks.
+    fn take_commands(&mut self) {
+        let mut weight = 0;
+        let mut bytes = 0;
+        // Otherwise the last read has got all that had arrived.
+        let mut may_have_more = self.input.len() >= BUFFER_BYTES / 2;
+        while weight < TOGETHER_WEIGHT_MAX && bytes <= TOGETHER_BYTES_MAX {
+            let limits = if self.session.is_authenticated() { LIMITS } else { LIMITS_BEFORE_LOGIN };
+            match self.parser.next(&mut self.input, limits) {
+                Ok(Some(command)) => {
+                    weight += pacing::weight([&command]);
+                    bytes += command.iter().map(|argument| argument.len()).sum::<usize>();
+                    self.commands.push_back(command);
+                    // The next command may have other limits.
+                    if !self.session.is_authenticated() {
+                        break;
+                    }
+                }
+                Ok(None) if may_have_more && !self.commands.is_empty() => {
+                    may_have_more = self.read_more(bytes + weight * ARGUMENT_BYTES);
+                }
+                Ok(None) => break,
+                Err(malformed) => {
+                    self.malformed = Some(malformed);
+                    break;
+                }
+            }
         }
+    }
+
+    /// Reads what has arrived, if the memory budget has room for it besides `taken_bytes`. Returns whether there was something.
+    fn read_more(&mut self, taken_bytes: usize) -> bool {
+        let is_long = self.parser.announced_bytes() > PIPELINE_READ_BYTES;
+        if is_long || !self.share.admit_pipeline(taken_bytes + 2 * PIPELINE_READ_BYTES) {
+            return false;
+        }
+        let before = self.input.len();
+        self.input.reserve(PIPELINE_READ_BYTES);
+        self.input_peak = self.input_peak.max(self.input.capacity());
+        self.stream.read_arrived(&mut self.input);
+        self.input.len() > before
     }
 
     /// Whether the connection ends after the output, because the node stops.
@@ -253,6 +300,7 @@ impl<S: Stream> Connection<'_, S> {
         if !is_long && self.input_peak > KEPT_INPUT_BYTES_MAX && self.input.len() <= BUFFER_BYTES {
             self.input = BytesMut::from(&self.input[..]);
             self.input_peak = 0;
+            self.commands.shrink_to(1);
         }
         let read = async {
             if is_long {
@@ -300,7 +348,7 @@ async fn shut_down(stream: &mut impl Stream) -> bool {
 }
 
 /// Runs commands, and appends their answers.
-async fn answer(session: &mut Session, socket: &TcpStream, commands: &mut Vec<Command>, output: &mut Vec<u8>) {
+async fn answer(session: &mut Session, socket: &TcpStream, commands: &mut VecDeque<Command>, output: &mut Vec<u8>) {
     // A deep pipeline yields to other clients, although its input never runs out.
     for _ in 1..commands.len() {
         consume_budget().await;
@@ -308,9 +356,8 @@ async fn answer(session: &mut Session, socket: &TcpStream, commands: &mut Vec<Co
     let is_long = session.weight(commands) > SHORT_WEIGHT_MAX;
     let client = session.listing();
     let mut run = pin!(async {
-        for reply in session.run(commands).await {
-            reply.write(session.is_resp3(), output);
-        }
+        let replies = session.run(commands).await;
+        write_replies(session, replies, output);
     });
     // The node repeats nothing for a client that has given up.
     let run = poll_fn(|context| {
@@ -320,6 +367,16 @@ async fn answer(session: &mut Session, socket: &TcpStream, commands: &mut Vec<Co
         run.as_mut().poll(context)
     });
     if is_long { pacing::run_in_thread(run).await } else { run.await }
+}
+
+/// A client that is sent away gets no errors for this node's state. Libraries repeat a command only after a lost connection.
+fn write_replies(session: &Session, replies: impl IntoIterator<Item = Reply>, output: &mut Vec<u8>) {
+    for reply in replies {
+        if session.is_dismissed() && refusal_after(&reply).is_some() {
+            return;
+        }
+        reply.write(session.is_resp3(), output);
+    }
 }
 
 /// Whether the system has reported that the client has closed its side. That takes no system call.
@@ -342,38 +399,6 @@ async fn read_until_closed(stream: &mut impl Stream, input: &mut BytesMut) {
 async fn discard_rest(stream: &mut impl Stream) {
     let mut rest = vec![0; 64 << 10];
     while let Ok(Ok(1..)) = tokio::time::timeout(REST_PAUSE, stream.read(&mut rest)).await {}
-}
-
-fn is_script(command: &Command) -> bool {
-    command[0].eq_ignore_ascii_case(b"EVALSHA")
-}
-
-/// Takes the next commands that have arrived completely, as many as run together. Returns the error if the input after them is malformed.
-fn take_commands(
-    parser: &mut Parser,
-    input: &mut BytesMut,
-    session: &Session,
-    commands: &mut Vec<Command>,
-) -> Option<Malformed> {
-    let mut bytes: usize = commands.iter().flatten().map(|argument| argument.len()).sum();
-    let mut others = commands.iter().filter(|command| !is_script(command)).count();
-    while others < TOGETHER_MAX && commands.len() < TOGETHER_SCRIPTS_MAX && bytes <= TOGETHER_BYTES_MAX {
-        let limits = if session.is_authenticated() { LIMITS } else { LIMITS_BEFORE_LOGIN };
-        match parser.next(input, limits) {
-            Ok(Some(command)) => {
-                bytes += command.iter().map(|argument| argument.len()).sum::<usize>();
-                others += usize::from(!is_script(&command));
-                commands.push(command);
-                // The next command may have other limits.
-                if !session.is_authenticated() {
-                    break;
-                }
-            }
-            Ok(None) => break,
-            Err(malformed) => return Some(malformed),
-        }
-    }
-    None
 }
 
 /// Tells a client that it is not served.

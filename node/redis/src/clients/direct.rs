@@ -6,7 +6,8 @@ use bytes::Bytes;
 use futures_util::stream::{BoxStream, unfold};
 
 use super::blocked;
-use super::keyed::{self, Keyed, Origin};
+use super::keyed::{Keyed, Origin};
+use super::pipeline::{Pipeline, Queued};
 use super::pubsub::{self, Subscriptions};
 use crate::commands::blocking::Blocking;
 use crate::commands::reply::Reply;
@@ -32,15 +33,20 @@ impl DirectClient {
         Origin { redis: &self.0, database: 0, client: None }
     }
 
-    /// Runs commands that do not block. Those of one tag take effect together.
+    /// Runs commands that do not block, as one transaction. Those of one tag take effect together.
     pub async fn pipeline(&self, commands: &[&[&str]]) -> Vec<Reply> {
-        let commands = Vec::from_iter(commands.iter().map(|command| Keyed::of(words(command))));
-        keyed::run(self.origin(), &commands).await
+        let commands = commands.iter().map(|command| Queued::ToOwners(Keyed::of(words(command))));
+        let mut pipeline = Pipeline::default();
+        pipeline.push_transaction(self.origin(), commands.collect());
+        match pipeline.advance(self.origin()).await.pop() {
+            Some(Reply::Array(replies)) => replies,
+            _ => unreachable!("a single transaction runs to its end"),
+        }
     }
 
     /// Runs a blocking command.
     pub async fn blocking(&self, name: &str, arguments: &[&str]) -> Reply {
-        let result = match Blocking::parse(name, &words(arguments)) {
+        let result = match Blocking::parse(0, name, &words(arguments)) {
             Ok(command) => blocked::run(self.origin(), command, std::future::pending()).await,
             Err(error) => Err(error),
         };

@@ -15,7 +15,7 @@ use super::statistics::Statistics;
 use crate::commands::glob::Pattern;
 use crate::commands::reply::Reply;
 use crate::commands::table::{self, Keys, Spec};
-use crate::commands::{DATABASES, REDIS_VERSION};
+use crate::commands::{ALL_DATABASES, REDIS_VERSION};
 use crate::keyspace::{KeyCount, Keyspace};
 
 /// Most names for `COMMAND INFO`. Redis has about 400 commands.
@@ -35,6 +35,8 @@ pub(super) struct NodeInfo<'a> {
     pub(super) statistics: &'a Statistics,
     /// The keys of the whole cluster.
     pub(super) keyspace: Keyspace,
+    /// Health checks look for this in the fields `loading` and `role`.
+    pub(super) serves: bool,
 }
 
 /// What `INFO` and `CONFIG GET` say of the store.
@@ -44,7 +46,6 @@ pub(super) struct StoreInfo {
     eviction: Eviction,
     evicted: u64,
     saving: Option<SavingReport>,
-    is_awaiting_nodes: bool,
 }
 
 impl StoreInfo {
@@ -54,14 +55,13 @@ impl StoreInfo {
             eviction: store.eviction(),
             evicted: store.evicted(),
             saving: store.saving_report(),
-            is_awaiting_nodes: store.is_awaiting_nodes(),
         }
     }
 
-    fn persistence(&self) -> String {
+    fn persistence(&self, serves: bool) -> String {
         let status = if self.saving.as_ref().is_some_and(|saving| saving.problem.is_some()) { "err" } else { "ok" };
         let saves = u8::from(self.saving.is_some());
-        let loading = u8::from(self.is_awaiting_nodes);
+        let loading = u8::from(!serves);
         format!(
             "loading:{loading}\nrdb_bgsave_in_progress:0\nrdb_last_bgsave_status:ok\naof_enabled:{saves}\naof_last_write_status:{status}\n"
         )
@@ -83,6 +83,7 @@ pub(super) fn info(sections: &[String], about: &NodeInfo<'_>) -> Reply {
     let used = human_bytes(bytes);
     let most = human_bytes(bytes_max);
     let uses = memory_lines(&about.memory);
+    let role = if about.serves { "role:master\n" } else { "role:slave\nmaster_link_status:down\n" };
     let all: [(&str, String); 9] = [
         (
             "Server",
@@ -105,7 +106,7 @@ pub(super) fn info(sections: &[String], about: &NodeInfo<'_>) -> Reply {
                 about.scripts
             ),
         ),
-        ("Persistence", about.data.persistence()),
+        ("Persistence", about.data.persistence(about.serves)),
         (
             "Stats",
             format!(
@@ -113,7 +114,7 @@ pub(super) fn info(sections: &[String], about: &NodeInfo<'_>) -> Reply {
                 about.statistics.lines()
             ),
         ),
-        ("Replication", "role:master\nconnected_slaves:0\nmaster_repl_offset:0\n".into()),
+        ("Replication", format!("{role}connected_slaves:0\nmaster_repl_offset:0\n")),
         ("Cluster", "cluster_enabled:0\n".into()),
         ("Swimring", format!("keys_on_this_node:{keys}\n")),
         ("Keyspace", keyspace_lines(&about.keyspace)),
@@ -155,7 +156,7 @@ fn human_bytes(bytes: usize) -> String {
 pub(super) fn config(patterns: &[Bytes], data: &StoreInfo) -> Reply {
     let bytes_max = data.stored.bytes_max.to_string();
     let clients_max = CLIENTS_MAX.to_string();
-    let databases = DATABASES.to_string();
+    let databases = ALL_DATABASES.to_string();
     let command_max = LIMITS.bytes_max.to_string();
     let settings = [
         ("appendonly", if data.saving.is_some() { "yes" } else { "no" }),

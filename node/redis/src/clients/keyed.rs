@@ -7,26 +7,30 @@ use futures_util::future::join_all;
 use smallvec::SmallVec;
 use swimring_forwarder::{Outcome, Unknown};
 use swimring_membership::{Backoff, Instant};
+use swimring_ring::KeyHash;
 use swimring_runtime::host::CALL_TIMEOUT;
 use swimring_values::replica::stored::receipts::{KEPT_ANSWER_BYTES_MAX, REPEATED_FOR};
 use swimring_values::store::{Copied, Store};
 
-use self::batches::{OwnerBatch, Part, group_by_owner};
+pub(super) use self::batches::Part;
+use self::batches::{OwnerBatch, group_by_owner};
 use self::releasing::Answered;
 pub(crate) use self::releasing::Releases;
-use super::calling::{Failure, FailureKind, is_lost, may_have_run, result};
+use super::calling::{self, Failure, FailureKind, is_lost, may_have_run, result};
 use super::list::Client;
 use super::pacing::{self, SHORT_WEIGHT_MAX};
+use super::pipeline::Effect;
 use super::repeating::{self, Repetition, TakenId};
 use super::sharing::{self, Route};
 use crate::commands::blocking::streams_as_map;
 use crate::commands::reply::Reply;
+use crate::commands::routing_key;
 use crate::commands::run::{MEMORY, VERSION, is_internal};
 use crate::commands::split::{self, Command, Join, split};
-use crate::commands::table::{self, Definition, READ_MEMORY, READ_VERSION, count_keys};
-use crate::commands::tag;
+use crate::commands::table::{self, Definition, Family, READ_MEMORY, READ_VERSION, count_keys};
 use crate::node::Redis;
 use crate::service::{Ticket, run_now};
+use crate::signals;
 
 mod batches;
 mod releasing;
@@ -56,7 +60,7 @@ impl Origin<'_> {
 }
 
 /// A command on keys.
-pub(super) struct Keyed {
+pub(crate) struct Keyed {
     definition: &'static Definition,
     join: Join,
     /// A command for each key.
@@ -112,7 +116,7 @@ impl Keyed {
     }
 
     /// Takes the answers to its parts, and joins them.
-    fn answer(&self, answers: &mut impl Iterator<Item = Reply>) -> Reply {
+    pub(super) fn answer(&self, answers: &mut impl Iterator<Item = Reply>) -> Reply {
         let answer = match self.join {
             Join::Only => answers.next().unwrap_or_default(),
             join => split::answer(&self.definition.spec, join, answers.take(self.parts.len()).collect()),
@@ -120,14 +124,34 @@ impl Keyed {
         if self.step.as_ref().is_some_and(|step| step.answers_with_map) { streams_as_map(answer) } else { answer }
     }
 
-    fn tag_of<'a>(&'a self, part: &'a Command) -> &'a [u8] {
-        self.step.as_ref().map_or_else(|| tag(&part[1]), |step| &step.tag)
+    pub(super) fn effect(&self) -> Effect {
+        match self.definition {
+            Definition { family: Family::Scripts, .. } => Effect::RunsScript,
+            Definition { spec, .. } if spec.is_read => Effect::Reads,
+            Definition { spec, .. } if signals::is_push(spec.name) => Effect::Pushes,
+            _ => Effect::Writes,
+        }
     }
 
-    /// Whether all its keys have this tag.
-    pub(super) fn is_at(&self, wanted: &[u8]) -> bool {
+    pub(super) fn is_pop(&self) -> bool {
+        signals::is_pop(self.definition.spec.name.as_bytes())
+    }
+
+    fn routing_key<'a>(&'a self, database: u8, part: &'a Command) -> &'a [u8] {
+        self.step.as_ref().map_or_else(|| routing_key(database, &part[1]), |step| &step.tag)
+    }
+
+    /// For each part.
+    pub(super) fn key_hashes(&self, origin: Origin<'_>) -> impl Iterator<Item = KeyHash> {
+        self.parts.iter().map(move |part| origin.redis.host().hash(self.routing_key(origin.database, part)))
+    }
+
+    /// Whether all its keys have this routing key.
+    pub(super) fn is_at(&self, database: u8, wanted: &[u8]) -> bool {
         let mut keys = self.parts.iter().flat_map(|part| part[1..].iter().take(count_keys(&part[0])));
-        self.step.as_ref().map_or_else(|| keys.all(|key| tag(key) == wanted), |step| step.tag == wanted)
+        self.step
+            .as_ref()
+            .map_or_else(|| keys.all(|key| routing_key(database, key) == wanted), |step| step.tag == wanted)
     }
 }
 
@@ -137,6 +161,8 @@ struct Progress<'a> {
     watched: &'a [(Bytes, u64)],
     answers: Vec<Reply>,
     answer_bytes: usize,
+    /// Beyond this, the further parts do not run.
+    answer_bytes_max: usize,
     /// The parts that have to be sent, or sent again.
     left: Vec<Part<'a>>,
     /// Whether all parts were tried once. Keys that their owner does not serve yet then wait in a call of their own.
@@ -151,54 +177,78 @@ struct Progress<'a> {
 
 /// Runs commands. Those on the same keys run in order, and all others at the same time.
 pub(super) async fn run(origin: Origin<'_>, commands: &[Keyed]) -> Vec<Reply> {
-    let mut replies = run_once(origin, &[], commands).await;
-    // This node may have lost its keys while it confirmed the reads.
-    if replies.as_ref().is_err_and(is_lost) && commands.iter().all(|command| command.definition.spec.is_read) {
-        replies = Box::pin(run_once(origin, &[], commands)).await;
-    }
-    replies.unwrap_or_else(|error| vec![error; commands.len()])
+    join_answers(commands, run_parts(origin, parts_of(origin, commands), ANSWER_BYTES_MAX).await)
 }
 
 /// Runs a transaction whose keys all have one key hash, unless a watched key has changed.
 pub(super) async fn run_watched(origin: Origin<'_>, watched: &[(Bytes, u64)], commands: &[Keyed]) -> Reply {
-    run_once(origin, watched, commands).await.map_or_else(|instead| instead, Reply::Array)
+    let answers = run_once(origin, watched, parts_of(origin, commands), ANSWER_BYTES_MAX).await;
+    answers.map_or_else(|instead| instead, |answers| Reply::Array(join_answers(commands, answers)))
 }
 
-/// An error is the reply for all commands together.
-async fn run_once(origin: Origin<'_>, watched: &[(Bytes, u64)], commands: &[Keyed]) -> Result<Vec<Reply>, Reply> {
-    let redis = origin.redis;
-    let mut left = Vec::with_capacity(commands.len());
+fn parts_of<'a>(origin: Origin<'_>, commands: &'a [Keyed]) -> Vec<Part<'a>> {
+    let mut parts = Vec::with_capacity(commands.len());
     for of in commands {
-        for command in &of.parts {
-            let key_hash = redis.host().hash(of.tag_of(command));
-            left.push(Part { key_hash, command, of, repetition: Repetition::Never, answer: left.len() });
+        for (part, key_hash) in of.key_hashes(origin).enumerate() {
+            parts.push(Part::new(of, part, key_hash, parts.len(), false));
         }
     }
+    parts
+}
+
+fn join_answers(commands: &[Keyed], answers: Vec<Reply>) -> Vec<Reply> {
+    let mut answers = answers.into_iter();
+    commands.iter().map(|command| command.answer(&mut answers)).collect()
+}
+
+/// Returns the answer to each part. Once these have `bytes_max`, the others are [`too_long`].
+pub(super) async fn run_parts(origin: Origin<'_>, parts: Vec<Part<'_>>, bytes_max: usize) -> Vec<Reply> {
+    let count = parts.len();
+    let reads = parts.iter().all(Part::is_read).then(|| parts.clone());
+    let mut answers = run_once(origin, &[], parts, bytes_max).await;
+    // This node may have lost its keys while it confirmed the reads.
+    if let Some(reads) = reads.filter(|_| answers.as_ref().is_err_and(is_lost)) {
+        answers = Box::pin(run_once(origin, &[], reads, bytes_max)).await;
+    }
+    answers.unwrap_or_else(|error| vec![error; count])
+}
+
+/// An error is the answer for all parts together.
+async fn run_once(
+    origin: Origin<'_>,
+    watched: &[(Bytes, u64)],
+    mut parts: Vec<Part<'_>>,
+    bytes_max: usize,
+) -> Result<Vec<Reply>, Reply> {
     // The sort is stable, so the commands at one key hash keep their order.
-    left.sort_by_key(|part| part.key_hash);
-    let _ids = plan_repetitions(redis, &mut left);
-    let mut progress = Progress::new(origin, watched, left);
+    parts.sort_by_key(|part| part.key_hash);
+    let _ids = plan_repetitions(origin, &mut parts);
+    let mut progress = Progress::new(origin, watched, parts, bytes_max);
     progress.run().await?;
     releasing::release(origin, progress.long_replies);
-    let mut answers = progress.answers.into_iter();
-    Ok(commands.iter().map(|command| command.answer(&mut answers)).collect())
+    Ok(progress.answers)
 }
 
 /// Whether these commands, which have one key hash, are repeated through a failover.
-fn are_repeated<'a>(redis: &Redis, mut commands: impl Iterator<Item = (&'a Definition, &'a Command)> + Clone) -> bool {
+fn are_repeated<'a>(
+    redis: &Redis,
+    database: u8,
+    mut commands: impl Iterator<Item = (&'a Definition, &'a Command)> + Clone,
+) -> bool {
     let obeys_majority = redis.store().is_some_and(Store::obeys_majority);
     let is_worthwhile = |(definition, command): (&Definition, &Command)| {
-        repeating::is_worthwhile(definition, tag(&command[1]).len() < command[1].len(), obeys_majority)
+        let has_neighbours = routing_key(database, &command[1]) != command[1];
+        repeating::is_worthwhile(definition, has_neighbours, obeys_majority)
     };
     commands.clone().any(is_worthwhile)
         && commands.all(|(definition, _)| repeating::is_safe(definition, obeys_majority))
         && redis.has_queues()
 }
 
-fn plan_repetitions<'a>(redis: &'a Redis, parts: &mut [Part<'_>]) -> Vec<TakenId<'a>> {
+fn plan_repetitions<'a>(Origin { redis, database, .. }: Origin<'a>, parts: &mut [Part<'_>]) -> Vec<TakenId<'a>> {
     let mut ids = Vec::new();
     for together in parts.chunk_by_mut(Part::is_beside) {
-        if !are_repeated(redis, together.iter().map(|part| (part.of.definition, part.command))) {
+        if !are_repeated(redis, database, together.iter().map(|part| (part.of.definition, part.command))) {
             continue;
         }
         let writes = !together.iter().all(Part::is_read);
@@ -220,12 +270,12 @@ pub(super) async fn run_single(
     command: &Command,
 ) -> Option<Reply> {
     let is_read = definition.spec.is_read;
-    let is_repeated = || are_repeated(redis, [(definition, command)].into_iter());
+    let is_repeated = || are_repeated(redis, database, [(definition, command)].into_iter());
     if !is_read && is_repeated() || !sharing::takes(redis, [command].into_iter()) {
         return None;
     }
     let view = redis.host().view();
-    let key_hash = redis.host().hash(tag(&command[1]));
+    let key_hash = redis.host().hash(routing_key(database, &command[1]));
     let owner = view.value_ring().owner(key_hash).ok()?;
     // Writes for this node share a call as well: their copies then leave in the packets of the other calls.
     if owner != view.me().node || !is_read {
@@ -249,12 +299,13 @@ pub(super) async fn run_single(
 
 impl<'a> Progress<'a> {
     /// The parts at one key hash have to be adjacent.
-    fn new(origin: Origin<'a>, watched: &'a [(Bytes, u64)], parts: Vec<Part<'a>>) -> Self {
+    fn new(origin: Origin<'a>, watched: &'a [(Bytes, u64)], parts: Vec<Part<'a>>, answer_bytes_max: usize) -> Self {
         Self {
             origin,
             watched,
             answers: vec![Reply::Null; parts.len()],
             answer_bytes: 0,
+            answer_bytes_max,
             left: parts,
             is_retry: !watched.is_empty(),
             has_failed: false,
@@ -304,10 +355,11 @@ impl<'a> Progress<'a> {
         let runs_locally = !self.is_retry && calls.is_confirmed_now(&view);
         let mut elsewhere = Vec::new();
         for batch in batches {
-            if self.answer_bytes > ANSWER_BYTES_MAX {
+            let may_have_run = batch.parts.iter().any(|part| part.repetition.may_have_run());
+            if self.answer_bytes > if may_have_run { ANSWER_BYTES_MAX } else { self.answer_bytes_max } {
                 self.fail(&batch.parts, &too_long());
-            } else if self.may_have_outlived_receipts(&batch) {
-                self.fail(&batch.parts, &may_have_run(Unknown::Deadline));
+            } else if may_have_run && self.may_have_outlived_receipts() {
+                self.fail(&batch.parts, &calling::may_have_run(Unknown::Deadline));
             } else if runs_locally
                 && batch.owner == Some(view.me().node)
                 && !batch.needs_call()
@@ -337,9 +389,8 @@ impl<'a> Progress<'a> {
     }
 
     /// Whether this node was paused or busy for so long that a repetition could run twice.
-    fn may_have_outlived_receipts(&self, batch: &OwnerBatch<'_>) -> bool {
-        batch.parts.iter().any(|part| part.repetition.may_have_run())
-            && self.origin.redis.calls().clock.now() > self.repeated_until + CALL_TIMEOUT
+    fn may_have_outlived_receipts(&self) -> bool {
+        self.origin.redis.calls().clock.now() > self.repeated_until + CALL_TIMEOUT
     }
 
     /// Takes the answers to commands, and keeps the commands without one.
@@ -356,13 +407,14 @@ impl<'a> Progress<'a> {
             if let Some(Ticket { id, .. }) = repetition.ticket()
                 && together.iter().map(|part| self.answers[part.answer].bytes()).sum::<usize>() > KEPT_ANSWER_BYTES_MAX
             {
-                self.long_replies.push(Answered { tag: Bytes::copy_from_slice(of.tag_of(command)), id });
+                self.long_replies
+                    .push(Answered { tag: Bytes::copy_from_slice(of.routing_key(self.origin.database, command)), id });
             }
         }
     }
 
     fn answer(&mut self, part: &Part<'_>, mut reply: Reply) {
-        if part.is_read() && !is_internal(&part.command[0]) {
+        if part.is_read() && !is_internal(&part.command[0]) && reply != signals::held() {
             self.origin.redis.common.statistics.count_read(&reply);
         }
         if part.repetition.may_have_run()

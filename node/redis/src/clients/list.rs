@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::task::Poll;
+use std::time::Duration;
 use swimring_membership::ordered::{OrderedMap, OrderedSet};
 use swimring_runtime::lock::Lock;
 use tokio::net::TcpStream;
@@ -31,7 +32,7 @@ pub(super) enum Stage {
 
 /// The connected clients.
 #[derive(Default)]
-pub(super) struct Clients {
+pub(crate) struct Clients {
     so_far: AtomicU64,
     /// The number of the [`Stage`].
     stage: AtomicU8,
@@ -47,6 +48,8 @@ pub(super) struct Client {
     since: Instant,
     /// Whether the connection has to end.
     is_killed: AtomicBool,
+    /// Whether that is because this node cannot serve it.
+    is_dismissed: AtomicBool,
     /// Whether it has closed its side of the connection.
     has_closed: AtomicBool,
     /// Wakes its task when it is killed, or the stage changes. A client waits before each command, and a channel would take locks for that.
@@ -118,6 +121,7 @@ impl Clients {
             local: shown(stream.local_addr()),
             since: Instant::now(),
             is_killed: AtomicBool::new(false),
+            is_dismissed: AtomicBool::new(false),
             has_closed: AtomicBool::new(false),
             task: AtomicWaker::new(),
             state: Lock::default(),
@@ -135,8 +139,19 @@ impl Clients {
         self.connected.lock().values().cloned().collect()
     }
 
-    /// `CLIENT LIST`, with `TYPE` or `ID`.
-    pub(super) fn list(&self, options: &[Bytes]) -> Result<Reply, Reply> {
+    /// Ends the connections of some clients, so that they connect again. Returns how many.
+    pub(super) fn dismiss(&self, is_meant: impl Fn(&Client) -> bool) -> usize {
+        let mut meant = self.all();
+        meant.retain(|client| !client.is_killed() && is_meant(client));
+        for client in &meant {
+            client.is_dismissed.store(true, Ordering::Release);
+            client.kill();
+        }
+        meant.len()
+    }
+
+    /// The lines of `CLIENT LIST`, with `TYPE` or `ID`.
+    pub(super) fn list(&self, options: &[Bytes]) -> Result<String, Reply> {
         let mut filter = Filter::default();
         match options {
             [] => {}
@@ -147,7 +162,7 @@ impl Clients {
             _ => return Err(syntax_error()),
         }
         let clients = self.all().into_iter().filter(|client| filter.matches(client));
-        Ok(Reply::text(clients.map(|client| client.describe()).collect::<String>()))
+        Ok(clients.map(|client| client.describe()).collect())
     }
 
     /// `CLIENT KILL`. `me` is the client that asks.
@@ -239,6 +254,10 @@ impl Client {
         state.at = Some(Instant::now());
     }
 
+    pub(super) fn last_command(&self) -> &'static str {
+        self.state.lock().command
+    }
+
     fn kill(&self) {
         self.is_killed.store(true, Ordering::Release);
         self.task.wake();
@@ -257,12 +276,32 @@ impl Client {
         self.is_killed.load(Ordering::Acquire)
     }
 
+    pub(super) fn is_dismissed(&self) -> bool {
+        self.is_dismissed.load(Ordering::Acquire)
+    }
+
+    /// Waits until the connection has to end. Only the task of the connection may call it.
+    pub(super) fn killed(&self) -> impl Future<Output = ()> {
+        std::future::poll_fn(move |context| {
+            self.task.register(context.waker());
+            if self.is_killed() { Poll::Ready(()) } else { Poll::Pending }
+        })
+    }
+
+    pub(super) fn age(&self) -> Duration {
+        self.since.elapsed()
+    }
+
+    pub(super) fn is_subscriber(&self) -> bool {
+        self.state.lock().subscriptions.total() > 0
+    }
+
     fn state(&self) -> ClientState {
         self.state.lock().clone()
     }
 
     fn kind(&self) -> &'static str {
-        if self.state().subscriptions.total() > 0 { "pubsub" } else { "normal" }
+        if self.is_subscriber() { "pubsub" } else { "normal" }
     }
 
     /// The address of its machine.

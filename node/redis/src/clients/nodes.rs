@@ -24,7 +24,7 @@ use crate::commands::parser::number;
 use crate::commands::reply::Reply;
 use crate::commands::run::{integer, syntax_error};
 use crate::commands::split::{Command, after_first_parts};
-use crate::commands::{DATABASES, stored_key, tag};
+use crate::commands::{ALL_DATABASES, common_routing_key, routing_key, stored_key};
 use crate::key_listing::{self, Cursor, KeysRequest, KeysResponse, Scan, decode_appended};
 use crate::keyspace::{self, Keyspace};
 use crate::node::Redis;
@@ -44,7 +44,7 @@ pub(super) async fn run(redis: &Redis, name: &str, database: u8, command: &Comma
         "DBSIZE" => count(redis, database).await,
         _ if !is_flush_option(&command[1..]) => Err(syntax_error()),
         "FLUSHDB" => flush(redis, database..=database).await,
-        "FLUSHALL" => flush(redis, 0..=DATABASES - 1).await,
+        "FLUSHALL" => flush(redis, 0..=ALL_DATABASES - 1).await,
         _ => Err(no_handler(name)),
     };
     answer.unwrap_or_else(|error| error)
@@ -105,6 +105,9 @@ async fn all_keys(redis: &Redis, database: u8, pattern: &[u8]) -> Result<Reply, 
 
 /// Some keys of all nodes from a cursor on, and the cursor to continue with.
 async fn keys(redis: &Redis, scan: Scan<'_>, from: Cursor) -> Result<(OrderedSet<Vec<u8>>, Cursor), Reply> {
+    let group_of = |name: &[u8]| (redis.host().hash(routing_key(scan.database, name)).0 >> (64 - GROUPS_LOG2)) as u32;
+    let only_group = common_routing_key(scan.database).map(group_of);
+    let from = only_group.map_or(from, |group| from.max(Cursor::before(group)));
     let request = KeysRequest::Scan(Scan { cursor: from.group, ..scan });
     let with_rank = encode(&(&request, from.rank));
     let mut pages = ask_for_pages(redis, &with_rank).await?;
@@ -116,11 +119,9 @@ async fn keys(redis: &Redis, scan: Scan<'_>, from: Cursor) -> Result<(OrderedSet
     if pages.has_earlier_release && pages.next.rank > 0 {
         pages = ask_for_pages(redis, &encode(&request)).await?;
     }
-    let cursor_of = |name: &[u8]| Cursor {
-        group: (redis.host().hash(tag(name)).0 >> (64 - GROUPS_LOG2)) as u32,
-        rank: rank_of(&stored_key(scan.database, name)),
-    };
+    let cursor_of = |name: &[u8]| Cursor { group: group_of(name), rank: rank_of(&stored_key(scan.database, name)) };
     let Pages { names, next, .. } = pages;
+    let next = if only_group.is_some_and(|group| next.group > group) { Cursor::END } else { next };
     Ok((names.into_iter().filter(|name| (from..next).contains(&cursor_of(name))).collect(), next))
 }
 
@@ -158,7 +159,7 @@ async fn count(redis: &Redis, database: u8) -> Result<Reply, Reply> {
 /// Deletes all keys, each at its owner.
 async fn flush(redis: &Redis, databases: RangeInclusive<u8>) -> Result<Reply, Reply> {
     let mut has_deleted = false;
-    for database in databases {
+    for database in databases.filter(|database| redis.check_database(*database).is_ok()) {
         if let Err(error) = flush_database(redis, database, &mut has_deleted).await {
             return Err(if has_deleted { after_first_parts(error) } else { error });
         }
@@ -190,9 +191,9 @@ pub(super) async fn keyspace(redis: &Redis) -> Keyspace {
             let Some(store) = redis.store() else { return Keyspace::default() };
             keyspace::count_own(store).await
         };
-        let question = Bytes::new();
+        let question = keyspace::question();
         let (mut sum, answers) = tokio::join!(own, ask_in_time(redis, keyspace::SERVICE, &question));
-        for of_member in answers.iter().filter_map(|answer| codec::decode_long(answer).ok()) {
+        for of_member in answers.iter().filter_map(|answer| Keyspace::decode(answer)) {
             sum.add(of_member);
         }
         sum

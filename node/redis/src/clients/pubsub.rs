@@ -146,17 +146,21 @@ impl Subscriptions {
 /// Runs `PUBLISH`, `SPUBLISH` or `PUBSUB`.
 pub(super) async fn run(redis: &Redis, name: &str, arguments: &[Bytes]) -> Result<Reply, Reply> {
     match name {
-        "PUBLISH" => publish(redis, Kind::Channel, &arguments[0], &arguments[1]).await,
-        "SPUBLISH" => publish(redis, Kind::Shard, &arguments[0], &arguments[1]).await,
+        "PUBLISH" | "SPUBLISH" => publish(redis, message_of(name, arguments)).await,
         "PUBSUB" => inspect(redis, arguments).await,
         _ => Err(no_handler(name)),
     }
 }
 
+/// What `PUBLISH` or `SPUBLISH` sends.
+pub(super) fn message_of(name: &str, arguments: &[Bytes]) -> Message {
+    let kind = if name == "SPUBLISH" { Kind::Shard } else { Kind::Channel };
+    Message { kind, name: arguments[0].to_vec(), text: arguments[1].to_vec() }
+}
+
 /// Sends a message to the subscribers of all nodes. Returns how many there are.
-async fn publish(redis: &Redis, kind: Kind, name: &[u8], text: &[u8]) -> Result<Reply, Reply> {
+async fn publish(redis: &Redis, message: Message) -> Result<Reply, Reply> {
     wait_until_joined(redis).await?;
-    let message = Message { kind, name: name.to_vec(), text: text.to_vec() };
     Ok(Reply::Integer(redis.common.channels.publish(redis.calls(), message).await as i64))
 }
 

@@ -25,7 +25,8 @@ use crate::commands::renames::{DUMP, RESTORE, no_such_key};
 use crate::commands::reply::Reply;
 use crate::commands::run::{VERSION, syntax_error};
 use crate::commands::split::Command;
-use crate::commands::{database_of, tag};
+use crate::commands::{any_database_of, live_together, routing_key};
+use crate::node::Redis;
 
 /// The service that runs a [`Transfer`] at the owner of its source. Since 0.1.3.
 pub(crate) const SERVICE: &str = "swimring.redis.rename";
@@ -58,18 +59,20 @@ enum Copying {
 }
 
 /// Whether the two keys may have different owners or databases, so that the command runs in steps.
-pub(super) fn is_apart(command: &Command) -> bool {
+pub(super) fn is_apart(database: u8, command: &Command) -> bool {
     let names_database = command[3..].iter().any(|option| option.eq_ignore_ascii_case(b"DB"));
-    tag(&command[1]) != tag(&command[2]) || names_database
+    !live_together(database, &command[1..3]) || names_database
 }
 
-pub(super) async fn run(calls: &Arc<Calls>, name: &str, database: u8, command: &Command) -> Result<Reply, Reply> {
+pub(super) async fn run(redis: &Redis, name: &str, database: u8, command: &Command) -> Result<Reply, Reply> {
+    let calls = redis.calls();
     let transfer = Transfer::parse(name, database, command)?;
+    redis.check_database(transfer.target.database)?;
     if name == "COPY" {
         let is_copied = matches!(transfer.copy(calls, transfer.replaces).await?, Copying::Done(_));
         return Ok(Reply::Integer(is_copied.into()));
     }
-    let key = Bytes::copy_from_slice(tag(&command[1]));
+    let key = Bytes::copy_from_slice(routing_key(database, &command[1]));
     match calls.call_boxed(CallOptions::new(SERVICE, key, encode(&transfer), CALL_TIMEOUT)).await.outcome {
         // An owner with 0.1.2 or earlier cannot reserve the key.
         Outcome::NotExecuted(refusal) if refusal.why() == Why::Refused(Refusal::NoService) => {
@@ -106,7 +109,7 @@ impl Transfer {
         while let Some(option) = options.next() {
             match &*option.to_ascii_uppercase() {
                 b"REPLACE" => transfer.replaces = true,
-                b"DB" => transfer.target.database = database_of(options.next().ok_or_else(syntax_error)?)?,
+                b"DB" => transfer.target.database = any_database_of(options.next().ok_or_else(syntax_error)?)?,
                 _ => return Err(syntax_error()),
             }
         }
@@ -171,7 +174,7 @@ impl Transfer {
 
 impl Key {
     fn target(&self) -> Target<'_> {
-        Target { database: self.database, tag: tag(&self.name.0) }
+        Target { database: self.database, tag: routing_key(self.database, &self.name.0) }
     }
 
     fn command(&self, name: &'static str) -> Command {

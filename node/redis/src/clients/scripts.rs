@@ -11,7 +11,7 @@ use crate::commands::reply::Reply;
 use crate::commands::run::integer;
 use crate::commands::split::Command;
 use crate::commands::table::Definition;
-use crate::commands::{cross_slot, tag};
+use crate::commands::{common_routing_key, cross_slot, live_together, routing_key};
 use crate::known_scripts::{SERVICE, ScriptsRequest, ScriptsResponse};
 use crate::node::Redis;
 use crate::scripts::check;
@@ -68,6 +68,7 @@ async fn find(redis: &Redis, name: &Bytes) -> Option<Bytes> {
 /// Prepares a script for the owner of its keys: `EVAL text number-of-keys key... argument...`.
 pub(super) async fn prepare(
     redis: &Redis,
+    database: u8,
     definition: &'static Definition,
     mut command: Command,
 ) -> Result<Keyed, Reply> {
@@ -80,11 +81,12 @@ pub(super) async fn prepare(
         return Err(Reply::error("a key has 1 to 1,024 bytes"));
     }
     // Libraries pass their key prefix as a key, and it may be empty.
-    let mut tags = keys.iter().filter(|key| !key.is_empty()).map(|key| tag(key));
-    let first_tag = tags.next().unwrap_or(b"script").to_vec();
-    if tags.any(|tag| tag != first_tag) {
+    let mut named = keys.iter().filter(|key| !key.is_empty());
+    if !live_together(database, named.clone()) {
         return Err(cross_slot());
     }
+    let without_keys = common_routing_key(database).unwrap_or(b"script");
+    let first_tag = named.next().map_or(without_keys, |key| routing_key(database, key)).to_vec();
     let (text, digest) = if definition.spec.name.starts_with("EVALSHA") {
         let missing = || Reply::Error("NOSCRIPT No matching script. Please use EVAL.".into());
         (find(redis, &command[1]).await.ok_or_else(missing)?, command[1].to_ascii_lowercase())

@@ -1,26 +1,28 @@
 //! The state of one client, such as its database and its transaction. Checks each command, and passes it to its family.
 
 use bytes::Bytes;
+use std::collections::VecDeque;
 use std::sync::Arc;
 use swimring_proto::member_report::MemoryUse;
 use swimring_values::store::Store;
 use tokio::time::Instant;
 
-use self::routing::{Routed, Sequence};
+use self::routing::{Next, Sequence};
 use self::transactions::{Transaction, Watched};
 use super::buffers::Share;
 use super::calling::not_joined;
 use super::keyed::{self, Keyed, Origin};
 use super::list::{Client, ClientState, Library, Stage};
+use super::pipeline::{Pipeline, refusal_after};
 use super::pubsub::{self, Subscriptions};
-use super::{CLIENTS_MAX, LOGIN_TIMEOUT, MOVE_SECONDS, Shared, info, nodes, pacing, renames, scripts, sets};
+use super::{CLIENTS_MAX, LOGIN_TIMEOUT, MOVE_SECONDS, Shared, health, info, nodes, pacing, renames, scripts, sets};
 use crate::commands::blocking::Blocking;
 use crate::commands::parser::HTTP;
 use crate::commands::reply::Reply;
 use crate::commands::run::{CommandResult, integer, syntax_error, wrong_number};
 use crate::commands::split::Command;
 use crate::commands::table::{self, Definition, Family, Keys, Spec, count_keys};
-use crate::commands::{check_key, cross_slot, database_of, tag};
+use crate::commands::{any_database_of, check_key, cross_slot, live_together};
 use crate::counts;
 use crate::keyspace::Keyspace;
 use crate::service::common_commands;
@@ -49,6 +51,9 @@ pub(super) struct Session {
     watched: Watched,
     notice: MoveNotice,
     reply_mode: ReplyMode,
+    pipeline: Pipeline,
+    /// After a write has failed: the reply to the signals that the client has sent without knowing that.
+    refusal: Option<Reply>,
     /// A blocking command, which runs once the replies before it are sent.
     blocked: Option<Box<Blocking>>,
 }
@@ -100,6 +105,8 @@ impl Session {
             watched: Watched::default(),
             notice: MoveNotice::default(),
             reply_mode: ReplyMode::default(),
+            pipeline: Pipeline::default(),
+            refusal: None,
             blocked: None,
         }
     }
@@ -155,11 +162,9 @@ impl Session {
         }
     }
 
-    /// Waits until another client ends this connection.
+    /// Waits until another client or the node ends this connection.
     pub(super) async fn killed(&self) {
-        while !self.client.is_killed() {
-            self.shared.clients.interruption(&self.client, self.stage()).await;
-        }
+        self.client.killed().await;
     }
 
     /// Whether the client is about to run a transaction, which would end with the connection.
@@ -188,11 +193,15 @@ impl Session {
 
     /// Whether the connection has to be closed.
     pub(super) fn is_over(&self) -> bool {
-        self.is_over
+        self.is_over || self.client.is_dismissed()
+    }
+
+    pub(super) fn is_dismissed(&self) -> bool {
+        self.client.is_dismissed()
     }
 
     /// The [weight](pacing::weight) of commands, including the queued commands and the subscriptions that they work through.
-    pub(super) fn weight(&self, commands: &[Command]) -> usize {
+    pub(super) fn weight(&self, commands: &VecDeque<Command>) -> usize {
         let queued =
             self.transaction.as_ref().map_or(0, |transaction| transaction.weight) + self.watched.versions.len();
         let subscribed = self.subscriptions.counts().total();
@@ -210,11 +219,13 @@ impl Session {
         let definition = table::definition(&command[0]).filter(|definition| definition.spec.has_one_key())?;
         let spec = &definition.spec;
         let is_plain = self.is_authenticated && self.transaction.is_none() && self.reply_mode == ReplyMode::All;
-        self.check_known(definition, command).ok().filter(|()| is_plain)?;
+        self.check_known(definition, command).ok().filter(|()| is_plain && self.refusal.is_none())?;
         let reply = keyed::run_single(&self.shared.redis, self.database, definition, command).await?;
         self.count_commands(1);
         if spec.is_read {
             self.shared.redis.common.statistics.count_read(&reply);
+        } else {
+            self.refusal = refusal_after(&reply);
         }
         count_full(std::slice::from_ref(&reply));
         self.client.note_command(spec.name);
@@ -222,51 +233,78 @@ impl Session {
     }
 
     /// Runs commands that have arrived together, and returns their answers. If these get too long, or one blocks, the last commands are left.
-    pub(super) async fn run(&mut self, commands: &mut Vec<Command>) -> Vec<Reply> {
-        self.run_as(Sequence::Pipeline, commands).await
-    }
-
-    async fn run_as(&mut self, sequence: Sequence, commands: &mut Vec<Command>) -> Vec<Reply> {
-        if commands.is_empty() {
-            return Vec::new();
-        }
-        let mut replies = Vec::with_capacity(commands.len());
-        let mut keyed = Vec::with_capacity(commands.len());
-        let mut last = "";
+    pub(super) async fn run(&mut self, commands: &mut VecDeque<Command>) -> Vec<Reply> {
+        let mut replies = Vec::new();
+        let mut last = self.client.last_command();
         let mut reply_bytes = 0;
         let arrived = commands.len();
-        let mut left = std::mem::take(commands).into_iter();
-        for command in left.by_ref() {
-            let definition = self.check(&command);
-            last = definition.as_ref().map_or("", |definition| definition.spec.name);
+        loop {
             let counted = replies.len();
-            let is_plain = self.transaction.is_none() && self.reply_mode == ReplyMode::All;
-            let routed = match definition {
-                Ok(definition) if is_plain => self.route(sequence, definition, command).await,
-                definition => Routed::Alone(definition, command),
-            };
-            if !routed.may_follow(sequence, keyed.last()) {
-                replies.extend(self.run_keyed(&mut keyed).await);
+            let alone = if self.pipeline.is_empty() { self.fill_pipeline(commands, &mut last).await } else { None };
+            let origin = Origin { redis: &self.shared.redis, database: self.database, client: Some(&self.client) };
+            replies.extend(self.pipeline.advance(origin).await);
+            self.refusal = self.pipeline.take_refusal().or(self.refusal.take());
+            let Some((definition, command)) = alone else { break };
+            if !self.pipeline.is_empty() {
+                commands.push_front(command);
+                break;
             }
-            match routed {
-                Routed::ToOwners(command) => keyed.push(command),
-                Routed::Blocks(command) => self.blocked = Some(command),
-                Routed::Alone(definition, command) => {
-                    replies.extend(Box::pin(self.answer_one(definition, command)).await)
-                }
-            }
+            replies.extend(Box::pin(self.answer_one(definition, command)).await);
             reply_bytes += replies[counted..].iter().map(Reply::memory).sum::<usize>();
-            if self.is_over || self.is_blocked() || reply_bytes > keyed::ANSWER_BYTES_MAX {
+            if self.is_over || commands.is_empty() || reply_bytes > keyed::ANSWER_BYTES_MAX {
                 break;
             }
         }
-        replies.extend(self.run_keyed(&mut keyed).await);
-        self.count_commands(arrived - left.len());
-        if !self.is_over {
-            commands.extend(left);
+        self.count_commands(arrived - commands.len());
+        if self.is_over {
+            commands.clear();
         }
         self.note(last, &replies);
         replies
+    }
+
+    /// Queues commands up to the first one that blocks, or has to run by itself. Returns the latter.
+    async fn fill_pipeline(
+        &mut self,
+        commands: &mut VecDeque<Command>,
+        last: &mut &'static str,
+    ) -> Option<(Result<&'static Definition, Reply>, Command)> {
+        while !self.is_over
+            && let Some(command) = commands.pop_front()
+        {
+            let definition = self.check(&command);
+            *last = definition.as_ref().map_or("", |definition| definition.spec.name);
+            let next = self.next(Sequence::Pipeline, definition, command).await;
+            let origin = Origin { redis: &self.shared.redis, database: self.database, client: Some(&self.client) };
+            match next {
+                Next::Queued(command) => self.pipeline.push(origin, command),
+                Next::Transaction(commands) => self.pipeline.push_transaction(origin, commands),
+                Next::Blocks(command) => {
+                    self.blocked = Some(command);
+                    break;
+                }
+                Next::Alone(definition, command) => return Some((definition, command)),
+            }
+            if let Some(refusal) = self.refusal.take() {
+                self.pipeline.refuse_signals(refusal);
+            }
+        }
+        None
+    }
+
+    /// Whether commands of an earlier call of [`run`](Self::run) have not run yet.
+    pub(super) fn has_commands(&self) -> bool {
+        !self.pipeline.is_empty() || self.blocked.is_some()
+    }
+
+    /// Whether a write has failed, so that the next signals are refused.
+    pub(super) fn has_failed_write(&self) -> bool {
+        self.refusal.is_some()
+    }
+
+    /// The client will know of the failure before it sends further commands.
+    pub(super) fn forget_failed_write(&mut self) {
+        self.refusal = None;
     }
 
     fn count_commands(&self, commands: usize) {
@@ -304,18 +342,20 @@ impl Session {
             return self.queue(command);
         }
         let ran = match spec.keys {
-            Keys::Each if sets::are_apart(spec, &command) => sets::run(self.origin(), spec.name, command).await,
-            _ if is_keyed(spec, &command) => Ok(self.run_alone(Keyed::new(definition, command)).await),
+            Keys::Each if sets::are_apart(database, spec, &command) => {
+                sets::run(self.origin(), spec.name, command).await
+            }
+            _ if is_keyed(database, spec, &command) => Ok(self.run_alone(Keyed::new(definition, command)).await),
             Keys::Nodes => Ok(nodes::run(redis, spec.name, database, &command).await),
             Keys::Script if definition.family == Family::Blocking => {
                 self.run_without_waiting(spec.name, &command).await
             }
-            Keys::Script => match scripts::prepare(redis, definition, command).await {
+            Keys::Script => match scripts::prepare(redis, database, definition, command).await {
                 Ok(script) => Ok(self.run_alone(script).await),
                 Err(error) => Err(error),
             },
             Keys::One if definition.family == Family::Renames => {
-                renames::run(redis.calls(), spec.name, database, &command).await
+                renames::run(redis, spec.name, database, &command).await
             }
             Keys::One => Err(cross_slot()),
             _ => self.run_here(definition, command).await,
@@ -337,13 +377,6 @@ impl Session {
             command,
             at: Some(Instant::now()),
         });
-    }
-
-    async fn run_keyed(&self, commands: &mut Vec<Keyed>) -> Vec<Reply> {
-        if commands.is_empty() {
-            return Vec::new();
-        }
-        keyed::run(self.origin(), &std::mem::take(commands)).await
     }
 
     async fn run_alone(&self, command: Keyed) -> Reply {
@@ -383,6 +416,9 @@ impl Session {
                 return Err(not_joined("the cluster waits for nodes with saved values, see `swimring status`"));
             }
             definition.check_release(common_commands(store))?;
+        }
+        if spec.keys != Keys::None || matches!(spec.name, "WATCH" | "MEMORY") {
+            self.shared.redis.check_database(self.database)?;
         }
         let is_allowed =
             || definition.family == Family::Subscriptions || matches!(spec.name, "PING" | "QUIT" | "RESET");
@@ -426,15 +462,15 @@ impl Session {
 
     async fn run_connection_command(&mut self, name: &str, arguments: &[Bytes]) -> CommandResult {
         match name {
-            "PING" => self.ping(arguments),
+            "PING" => self.ping(arguments).await,
             "ECHO" => Ok(Reply::text(&*arguments[0])),
             "SELECT" => {
-                self.database = database_of(&arguments[0])?;
+                self.database = any_database_of(&arguments[0])?;
                 Ok(Reply::ok())
             }
             "AUTH" => self.authenticate(arguments).await,
             "HELLO" => self.hello(arguments, &in_upper_case(arguments)).await,
-            "CLIENT" => self.client(arguments, &in_upper_case(arguments)),
+            "CLIENT" => self.client(arguments, &in_upper_case(arguments)).await,
             "QUIT" => {
                 self.is_over = true;
                 Ok(Reply::ok())
@@ -484,7 +520,11 @@ impl Session {
         Ok(self.run_alone(Keyed::memory_of(&arguments[1])).await)
     }
 
-    fn ping(&self, arguments: &[Bytes]) -> CommandResult {
+    /// Load balancers check with this, so it fails while the node cannot serve.
+    async fn ping(&self, arguments: &[Bytes]) -> CommandResult {
+        if let Some(why) = health::lasting_obstacle(&self.shared.redis).await {
+            return Err(not_joined(why));
+        }
         match arguments {
             [] if self.is_resp2_subscriber() => Ok(Reply::Push(vec![Reply::text("pong"), Reply::text("")])),
             [echo] if self.is_resp2_subscriber() => Ok(Reply::Push(vec![Reply::text("pong"), Reply::text(&**echo)])),
@@ -500,6 +540,7 @@ impl Session {
 
     async fn info(&self, sections: &[String]) -> Reply {
         let redis = &self.shared.redis;
+        let serves = health::lasting_obstacle(redis).await.is_none();
         let keyspace =
             if info::is_wanted(sections, "Keyspace") { nodes::keyspace(redis).await } else { Keyspace::default() };
         let without_store =
@@ -514,6 +555,7 @@ impl Session {
             scripts: redis.common.scripts.count(),
             statistics: &redis.common.statistics,
             keyspace,
+            serves,
         };
         info::info(sections, &about)
     }
@@ -540,10 +582,10 @@ fn keys_of<'a>(spec: &Spec, command: &'a Command) -> impl Iterator<Item = &'a By
 }
 
 /// Whether owners run the command, each for keys that live together.
-fn is_keyed(spec: &Spec, command: &Command) -> bool {
+fn is_keyed(database: u8, spec: &Spec, command: &Command) -> bool {
     match spec.keys {
-        Keys::One if spec.name == "COPY" => !renames::is_apart(command),
-        Keys::One if spec.has_two_keys() => tag(&command[1]) == tag(&command[2]),
+        Keys::One if spec.name == "COPY" => !renames::is_apart(database, command),
+        Keys::One if spec.has_two_keys() => live_together(database, &command[1..3]),
         Keys::One | Keys::Each | Keys::Pairs => true,
         Keys::None | Keys::Nodes | Keys::Script => false,
     }
@@ -552,7 +594,9 @@ fn is_keyed(spec: &Spec, command: &Command) -> bool {
 /// Counts what a full node has refused.
 fn count_full(replies: &[Reply]) {
     let is_full = |reply: &&Reply| matches!(reply, Reply::Error(why) if why.starts_with("OOM"));
-    counts::refused_by_full_store(replies.iter().filter(is_full).count());
+    let in_transactions =
+        replies.iter().flat_map(|reply| if let Reply::Array(inner) = reply { &inner[..] } else { &[] });
+    counts::refused_by_full_store(replies.iter().chain(in_transactions).filter(is_full).count());
 }
 
 /// Client libraries probe for these commands and work without them, so they are not counted as missing.

@@ -3,11 +3,11 @@
 use bytes::Bytes;
 
 use super::keyed::{self, Keyed, Origin};
+use crate::commands::live_together;
 use crate::commands::reply::Reply;
 use crate::commands::run::CommandResult;
 use crate::commands::split::{Command, probes_sets};
 use crate::commands::table::Spec;
-use crate::commands::tag;
 
 /// Sets with so many members together cost less to fetch than another round trip.
 const FETCHED_MEMBERS_MAX: i64 = 1_000;
@@ -16,18 +16,14 @@ const PROBE_BYTES: usize = 256 << 10;
 /// What a member takes in a command besides its bytes.
 const MEMBER_BYTES: usize = 32;
 
-fn have_one_tag(command: &Command) -> bool {
-    command[2..].iter().all(|key| tag(key) == tag(&command[1]))
-}
-
 /// Whether it is such a command, and one owner can run it.
-pub(super) fn are_together(spec: &Spec, command: &Command) -> bool {
-    probes_sets(spec.name) && have_one_tag(command)
+pub(super) fn are_together(database: u8, spec: &Spec, command: &Command) -> bool {
+    probes_sets(spec.name) && live_together(database, &command[1..])
 }
 
 /// Whether it is such a command, and has to be [`run`] in steps.
-pub(super) fn are_apart(spec: &Spec, command: &Command) -> bool {
-    probes_sets(spec.name) && !have_one_tag(command)
+pub(super) fn are_apart(database: u8, spec: &Spec, command: &Command) -> bool {
+    probes_sets(spec.name) && !live_together(database, &command[1..])
 }
 
 pub(super) async fn run(origin: Origin<'_>, name: &str, command: Command) -> CommandResult {

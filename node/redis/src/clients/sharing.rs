@@ -15,8 +15,8 @@ use tokio::sync::oneshot;
 use self::turn::Turns;
 use super::calling::{Failure, call};
 use crate::commands::reply::Reply;
+use crate::commands::routing_key;
 use crate::commands::split::Command;
-use crate::commands::tag;
 use crate::node::Redis;
 use crate::service::{COMMANDS_MAX, SharedBatch, Ticket, unix_ms};
 
@@ -86,7 +86,10 @@ pub(super) fn ask<'a>(
     let mut open = redis.common.sharing.open.lock();
     let calls = open.calls.entry(route).or_default();
     if calls.last().is_none_or(|call| call.batch.len() + count > COMMANDS_MAX || call.batch.bytes() >= BYTES_MAX) {
-        let tag = commands.peek().map(|first| Bytes::copy_from_slice(tag(&first[1]))).unwrap_or_default();
+        let tag = commands
+            .peek()
+            .map(|first| Bytes::copy_from_slice(routing_key(route.database, &first[1])))
+            .unwrap_or_default();
         calls.push(Call { tag, batch: SharedBatch::new(route.database), clients: Vec::with_capacity(16) });
     }
     let call = calls.last_mut().expect("there is one now");

@@ -13,7 +13,7 @@ use super::reply::Reply;
 use super::run::{integer, syntax_error};
 use super::split::Command;
 use super::streams::entry::StreamId;
-use super::{check_key, cross_slot, tag};
+use super::{check_key, cross_slot, live_together};
 
 /// What a client needs at a key. Nodes send these to each other, so new forms come at the end.
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
@@ -53,7 +53,7 @@ pub(crate) struct Blocking {
 
 impl Blocking {
     /// `arguments` follow the name, and have the number that the table requires.
-    pub(crate) fn parse(name: &str, arguments: &[Bytes]) -> Result<Self, Reply> {
+    pub(crate) fn parse(database: u8, name: &str, arguments: &[Bytes]) -> Result<Self, Reply> {
         let pop = |name, keys: &[Bytes], timeout| {
             Ok(Self { keys: keys.into(), wait: seconds(timeout)?, action: Action::Pop { name, count: None } })
         };
@@ -75,6 +75,11 @@ impl Blocking {
             ("XREAD", _) => Self::parse_read(arguments),
             _ => Err(syntax_error()),
         }?;
+        if let Action::Move { destination, .. } = &parsed.action
+            && !live_together(database, [&parsed.keys[0], destination])
+        {
+            return Err(cross_slot());
+        }
         parsed.keys.iter().try_for_each(|key| check_key(key))?;
         Ok(parsed)
     }
@@ -82,9 +87,6 @@ impl Blocking {
     fn parse_move(source: &Bytes, destination: &Bytes, sides: [Bytes; 2], timeout: &[u8]) -> Result<Self, Reply> {
         sides.iter().try_for_each(|side| Side::parse(side).map(drop))?;
         let wait = seconds(timeout)?;
-        if tag(source) != tag(destination) {
-            return Err(cross_slot());
-        }
         Ok(Self { keys: vec![source.clone()], wait, action: Action::Move { destination: destination.clone(), sides } })
     }
 
@@ -150,6 +152,11 @@ impl Blocking {
     /// Whether it reads all its keys, instead of taking from the first one that has something.
     pub(crate) fn is_read(&self) -> bool {
         matches!(self.action, Action::Read { .. } | Action::Fail(_))
+    }
+
+    /// Whether it takes elements that only its reply has.
+    pub(crate) fn is_pop(&self) -> bool {
+        matches!(self.action, Action::Pop { .. })
     }
 
     /// The command that tries the key at this position.
@@ -287,7 +294,7 @@ mod tests {
 
     #[test]
     fn popped_elements_go_back_as_they_were() {
-        let undo = |name, arguments, reply| Blocking::parse(name, &words(arguments)).unwrap().undo(0, &reply);
+        let undo = |name, arguments, reply| Blocking::parse(0, name, &words(arguments)).unwrap().undo(0, &reply);
         let elements = Reply::Array(vec![Reply::text("a"), Reply::text("b")]);
         assert_eq!(undo("BLMPOP", "0 1 k LEFT COUNT 2", elements), Some(words("LPUSH k b a")));
         assert_eq!(undo("BZPOPMIN", "k 0", Reply::flat(vec![(Blob(b"a".into()), 1.5)])), Some(words("ZADD k 1.5 a")));
@@ -296,7 +303,7 @@ mod tests {
 
     #[test]
     fn a_read_of_new_entries_continues_after_the_newest_one() {
-        let mut read = Blocking::parse("XREAD", &words("BLOCK 0 COUNT 9 STREAMS k $")).unwrap();
+        let mut read = Blocking::parse(0, "XREAD", &words("BLOCK 0 COUNT 9 STREAMS k $")).unwrap();
         let newest = Reply::Array(vec![Reply::Array(vec![Reply::text("5-1"), Reply::Array(Vec::new())])]);
         assert_eq!(read.finding(0, newest), Ok(None));
         assert_eq!(read.attempt(0), words("XRANGE k 5-2 + COUNT 9"));

@@ -12,7 +12,7 @@ use super::{
     Skipped, VALUE_BYTES_MAX, VALUE_FIELD, code, skipping, streams,
 };
 use crate::commands::streams::entry::{self, StreamId};
-use crate::commands::{DATABASES, stored_key};
+use crate::commands::{ALL_DATABASES, stored_key};
 use swimring_values::replica::stored::collection;
 
 /// The longest name that is read in order to report it, in bytes.
@@ -158,7 +158,7 @@ impl<R: BufRead> Reader<R> {
         };
         let reason = match value {
             None => reason.unwrap_or(Reason::ValueLength),
-            Some(_) if self.database >= DATABASES.into() => Reason::Database,
+            Some(_) if self.database >= ALL_DATABASES.into() => Reason::Database,
             Some(_) if !(1..=KEY_BYTES_MAX).contains(&key.len()) => Reason::KeyLength,
             Some(value) => {
                 let key = Blob(stored_key(self.database as u8, &key));

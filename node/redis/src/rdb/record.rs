@@ -7,7 +7,7 @@ use swimring_values::replica::stored::counter::KEYS_WITH_KINDS;
 use swimring_values::replica::stored::entity::MARK;
 
 use super::KEY_BYTES_MAX;
-use crate::commands::{DATABASES, tag};
+use crate::commands::{ALL_DATABASES, routing_key};
 
 // The first byte of a stored Redis value.
 pub(crate) const STRING: u8 = 0;
@@ -58,7 +58,7 @@ impl<'a> KeyParts<'a> {
     /// Like [`of`](Self::of), also for the longer keys that 0.1.2 has let transactions and scripts store.
     pub(crate) fn of_any_length(stored: &'a [u8]) -> Option<Self> {
         match stored {
-            [KEYS_WITH_KINDS, database @ ..DATABASES, key @ ..] => Some(Self::Redis(*database, key)),
+            [KEYS_WITH_KINDS, database @ ..ALL_DATABASES, key @ ..] => Some(Self::Redis(*database, key)),
             [] | [KEYS_WITH_KINDS | MARK, ..] => None,
             [length, rest @ ..] => {
                 let (map, key) = rest.split_at_checked((length & !MARK).into())?;
@@ -70,7 +70,7 @@ impl<'a> KeyParts<'a> {
     /// The bytes whose hash is the key hash.
     pub fn routing_key(self) -> &'a [u8] {
         match self {
-            Self::Redis(_, key) => tag(key),
+            Self::Redis(database, key) => routing_key(database, key),
             Self::Map(_, key) => key,
         }
     }

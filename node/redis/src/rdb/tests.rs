@@ -184,7 +184,7 @@ fn what_swimring_cannot_keep_is_named_and_the_next_key_is_read() {
         (b"\xf7\x05\x02\x02\0".into(), Reason::ModuleData),
         (b"\0\0\x01v".into(), Reason::KeyLength),
         ([vec![0], string(&[b'k'; KEY_BYTES_MAX + 1]), vec![0]].concat(), Reason::KeyLength),
-        (b"\xfe\x10\0\x01k\0\xfe\0".into(), Reason::Database),
+        (b"\xfe\x20\0\x01k\0\xfe\0".into(), Reason::Database),
         ([b"\0\x01k".into(), string(&vec![0; VALUE_BYTES_MAX + 1])].concat(), Reason::ValueLength),
         ([b"\x01\x01k\x01".into(), string(&vec![0; VALUE_BYTES_MAX + 1])].concat(), Reason::ValueLength),
         (b"\0\x01k\xc3\x01\x81\xff\xff\xff\xff\xff\xff\xff\xff\0".into(), Reason::ValueLength),

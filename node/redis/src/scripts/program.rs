@@ -15,10 +15,12 @@ pub(crate) struct Program {
     pub(super) database: u8,
     /// The time of day at the client's node.
     pub(super) unix_ms: i64,
-    /// Its key is the tag of all keys.
+    /// Its key is the routing key of all keys.
     pub(super) request: Request,
     pub(super) watched: Vec<(Bytes, u64)>,
     pub(super) ticket: Option<Ticket>,
+    /// Whether it must not run if it turns out to be a [signal](crate::signals).
+    pub(crate) is_early: bool,
     pub(super) steps: Vec<ProgramStep>,
 }
 
@@ -76,15 +78,22 @@ impl Program {
             }));
         }
         let watched = batch.watched.iter().map(|(key, version)| (share(key), *version)).collect();
-        Some(Self { database: batch.database, unix_ms, request: request.clone(), watched, ticket, steps })
+        let request = request.clone();
+        Some(Self { database: batch.database, unix_ms, request, watched, ticket, is_early: false, steps })
     }
 
     pub(super) fn scripts(&self) -> impl Iterator<Item = &Script> {
         self.steps.iter().filter_map(|step| if let ProgramStep::Script(script) = step { Some(script) } else { None })
     }
 
-    /// For each script, the key that stands for it in the node's load: its first one, or else its tag.
+    /// For each step, the key that stands for it in the node's load: its first one, or else its tag.
     pub(crate) fn main_keys(&self) -> impl Iterator<Item = &Bytes> {
-        self.scripts().map(|script| script.keys.iter().find(|key| !key.is_empty()).unwrap_or(&self.request.key))
+        let first_keys = self.steps.iter().map(|step| match step {
+            ProgramStep::Script(script) => script.keys.iter().find(|key| !key.is_empty()),
+            ProgramStep::Command(command) => {
+                table::find(&command[0]).filter(|spec| spec.keys != Keys::Script).and(command.get(1))
+            }
+        });
+        first_keys.map(|key| key.unwrap_or(&self.request.key))
     }
 }

@@ -6,19 +6,20 @@ use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Rng, codec};
 use swimring_values::store::Store;
 
-use super::Tier;
 use super::program::{Program, ProgramStep, Script};
 use super::workspace::{Transaction, Workspace};
+use super::{Runner, Tier};
 use crate::channels::{Channels, Kind, Message};
 use crate::commands::blocking::Blocking;
 use crate::commands::reply::Reply;
 use crate::commands::run::{full, too_many_repetitions};
 use crate::commands::split::{self, Command, split};
 use crate::commands::table::{self, Family, Keys, Spec, count_keys};
-use crate::commands::{SAME_TAG_ADVICE, database_of, header, tag};
+use crate::commands::{SAME_TAG_ADVICE, any_database_of, header, routing_key};
 use crate::counts;
 use crate::lua::{self, Allowance, Exceeded, Interpreter, Invocation, Limits};
-use crate::service::{common_commands, unix_ms_of};
+use crate::service::{TOGETHER_ANSWER_BYTES_MAX, common_commands, too_much, unix_ms_of};
+use crate::signals::{self, Consumers};
 
 /// What the earlier runs of a program have found out.
 #[derive(Clone)]
@@ -34,6 +35,7 @@ pub(super) struct RunResult {
     /// Without an answer, it has only the keys that were read.
     pub(super) transaction: Transaction,
     pub(super) ending: Ending,
+    pub(super) has_pushed: bool,
 }
 
 pub(super) enum Ending {
@@ -49,6 +51,7 @@ pub(super) struct Running<'a> {
     attempt: &'a Attempt,
     store: &'a Store,
     channels: &'a Channels,
+    consumers: &'a Consumers,
     limits: Limits,
     workspace: Workspace<'a>,
     /// The position of the running step.
@@ -63,12 +66,14 @@ pub(super) struct Running<'a> {
     /// Whether the node has refused a command that Redis may have run.
     was_refused: bool,
     is_read_only: bool,
+    has_pushed: bool,
     messages: Vec<Message>,
     message_allowance: Allowance,
 }
 
 impl<'a> Running<'a> {
-    pub(super) fn new(program: &'a Program, attempt: &'a Attempt, store: &'a Store, channels: &'a Channels) -> Self {
+    pub(super) fn new(program: &'a Program, attempt: &'a Attempt, runner: &'a Runner) -> Self {
+        let Runner { store, channels, consumers, .. } = runner;
         let limits = attempt.tier.limits();
         let memory_bytes =
             limits.memory_bytes.saturating_mul(program.steps.len()).min(Tier::Longest.limits().memory_bytes);
@@ -80,6 +85,7 @@ impl<'a> Running<'a> {
             attempt,
             store,
             channels,
+            consumers,
             limits,
             workspace: Workspace::new(store, store.now().unwrap_or_default(), program.request.hash, of_all_steps),
             step: 0,
@@ -89,6 +95,7 @@ impl<'a> Running<'a> {
             unix_ms: program.unix_ms,
             was_refused: false,
             is_read_only: false,
+            has_pushed: false,
             messages: Vec::new(),
             message_allowance: Allowance::of(of_all_steps),
         }
@@ -108,10 +115,11 @@ impl<'a> Running<'a> {
 
     pub(super) fn finish(self) -> RunResult {
         match self.refusal {
-            Some(ending) => RunResult { transaction: self.workspace.into_reads(), ending },
+            Some(ending) => RunResult { transaction: self.workspace.into_reads(), ending, has_pushed: false },
             None => RunResult {
                 transaction: self.workspace.into_changes(),
                 ending: Ending::Answer(self.answer.into(), self.messages),
+                has_pushed: self.has_pushed,
             },
         }
     }
@@ -122,6 +130,11 @@ impl<'a> Running<'a> {
             codec::encode(&Some(error), &mut self.answer);
             return Ok(());
         }
+        let answer_bytes = self.answer.len();
+        if answer_bytes > TOGETHER_ANSWER_BYTES_MAX {
+            codec::encode(&Some(too_much()), &mut self.answer);
+            return Ok(());
+        }
         let refused = |error, is_cut_off| Ending::Refused { step: position, error, is_cut_off };
         let reply = self.run_step(step).map_err(|exceeded| refused(Reply::error(exceeded), true))?;
         // Otherwise the refusal would leave half of the script's work behind.
@@ -129,7 +142,9 @@ impl<'a> Running<'a> {
             return Err(refused(reply, false));
         }
         codec::encode(&Some(reply), &mut self.answer);
-        if self.store.calls().is_some_and(|calls| self.answer.len() > calls.body_bytes_max) {
+        // 0.1.4 cannot fetch an answer that is longer than a call.
+        let counted_bytes = self.answer.len() - if self.store.has_queues() { answer_bytes } else { 0 };
+        if self.store.calls().is_some_and(|calls| counted_bytes > calls.body_bytes_max) {
             return Err(refused(Reply::error("the answer is too long"), false));
         }
         Ok(())
@@ -199,7 +214,7 @@ impl<'a> Running<'a> {
     }
 
     fn call_without_waiting(&mut self, name: &str, arguments: &[Bytes]) -> Result<Reply, Exceeded> {
-        let mut command = match Blocking::parse(name, arguments) {
+        let mut command = match Blocking::parse(self.database, name, arguments) {
             Ok(command) => command,
             Err(error) => return Ok(error),
         };
@@ -227,6 +242,10 @@ impl<'a> Running<'a> {
         if let Err(error) = keys.try_for_each(|key| self.check_key(key)) {
             return Ok(self.refuse(error));
         }
+        self.has_pushed |= signals::is_push(spec.name);
+        if signals::is_pop(spec.name.as_bytes()) {
+            self.consumers.note(self.program.request.received, self.program.request.hash);
+        }
         let mut allowance = Allowance::of(self.limits);
         let mut replies = Vec::with_capacity(parts.len());
         for part in &parts {
@@ -242,7 +261,7 @@ impl<'a> Running<'a> {
     /// A script may use every key that lives with its declared ones.
     fn check_key(&self, key: &[u8]) -> Result<(), Reply> {
         crate::commands::check_key(key)?;
-        if tag(key) != self.program.request.key {
+        if routing_key(self.database, key) != self.program.request.key {
             return Err(Reply::error(format_args!(
                 "Script attempted to access a non local key in a cluster node: {SAME_TAG_ADVICE}"
             )));
@@ -259,7 +278,7 @@ impl<'a> Running<'a> {
             }
             ("PING", []) => Reply::Status("PONG".into()),
             ("PING" | "ECHO", [text]) => Reply::text(&**text),
-            ("SELECT", [number]) => match database_of(number) {
+            ("SELECT", [number]) => match any_database_of(number) {
                 Ok(database) => {
                     self.database = database;
                     Reply::ok()

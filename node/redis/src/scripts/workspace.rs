@@ -41,7 +41,7 @@ pub(super) struct Workspace<'a> {
 /// A key that the script has used.
 struct Key {
     /// `None`: the store had no entry.
-    original: Option<Original>,
+    original: Option<Box<Original>>,
     /// What its change has taken from the allowance.
     changed_bytes: usize,
 }
@@ -71,7 +71,7 @@ pub(super) struct Transaction(Vec<UsedKey>);
 
 struct UsedKey {
     name: Vec<u8>,
-    original: Option<Original>,
+    original: Option<Box<Original>>,
     /// `None`: unchanged.
     new: Option<NewValue>,
 }
@@ -114,14 +114,16 @@ impl<'a> Workspace<'a> {
         let Self { now, key_hash, .. } = *self;
         let original = self.store.change(|replica| {
             self.writer = Some(replica.writer(now));
-            Original::read(replica, now, key_hash, name)
+            Original::read(replica, now, key_hash, name).map(Box::new)
         });
-        let copied_bytes = match original.as_ref().and_then(|original| original.content.as_ref()) {
-            Some(content @ KeyValue::Owned(..)) => content.bytes(),
-            _ => 0,
+        let copied_bytes = match original.as_ref().map(|original| &original.content) {
+            Some(Some(content @ KeyValue::Owned(..))) => KEY_OVERHEAD_BYTES + content.bytes(),
+            Some(_) => KEY_OVERHEAD_BYTES,
+            // Scripts delete many keys that only may exist. The limit on their time bounds these.
+            None => 0,
         };
-        self.allowance.take(KEY_OVERHEAD_BYTES + name.len() + copied_bytes)?;
-        if let Some(Original { content, collection, expires, version, writes }) = &original {
+        self.allowance.take(name.len() + copied_bytes)?;
+        if let Some(Original { content, collection, expires, version, writes }) = original.as_deref() {
             let entry = Change {
                 place: key_hash,
                 content: content.clone().unwrap_or_else(|| KeyValue::new(name, b"")),
@@ -145,9 +147,13 @@ impl<'a> Workspace<'a> {
     fn count_change(&mut self, name: &[u8]) -> Result<(), Exceeded> {
         let Some(key) = self.keys.get_mut(name) else { return Ok(()) };
         let entry = self.copies.entries().find(self.key_hash, name).filter(|entry| key.differs_from(Some(entry)));
-        let bytes_of = |entry: &Entry| entry.lacked_by(STORE).map_or(entry.whole_bytes(), |lacked| lacked.edits.len());
+        let bytes_of = |entry: &Entry| {
+            let overhead = if key.original.is_none() { KEY_OVERHEAD_BYTES } else { 0 };
+            overhead + entry.lacked_by(STORE).map_or(entry.whole_bytes(), |lacked| lacked.edits.len())
+        };
+        let changed_bytes = entry.map_or(0, bytes_of);
         self.allowance.give_back(key.changed_bytes);
-        key.changed_bytes = entry.map_or(0, bytes_of);
+        key.changed_bytes = changed_bytes;
         self.allowance.take(key.changed_bytes)
     }
 
@@ -217,7 +223,7 @@ impl UsedKey {
 
     /// The change that restores the original.
     fn undo(&self) -> NewValue {
-        let Some(Original { content: Some(content), collection, expires, .. }) = &self.original else {
+        let Some(Original { content: Some(content), collection, expires, .. }) = self.original.as_deref() else {
             return NewValue::Deleted;
         };
         NewValue::Whole(collection.as_ref().map_or_else(|| content.value().to_vec(), Collection::encode), *expires)

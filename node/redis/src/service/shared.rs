@@ -119,7 +119,10 @@ mod tests {
         assert_eq!(plain.senders, Senders::default());
         assert_eq!(
             ReceivedBatch::decode(&shared).unwrap(),
-            ReceivedBatch { senders: Senders { further_clients: vec![2], tickets: vec![(2, ticket)] }, ..plain }
+            ReceivedBatch {
+                senders: Senders { further_clients: vec![2], tickets: vec![(2, ticket)], is_early: false },
+                ..plain
+            }
         );
     }
 

@@ -1,15 +1,15 @@
 //! Lists all values of a cluster in pages, ordered by their key hashes and then by their keys.
 //!
 //! That order does not depend on the members. All owners answer for a page under the same ring, so a key that moves is on exactly one.
+//! A key hash is read at one moment: for one page, or from a [snapshot](snapshots).
 
-use std::cmp::Reverse;
-use std::collections::BinaryHeap;
+use std::sync::Arc;
 
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use swimring_forwarder::wire::Scope;
 use swimring_membership::codec::{self, Blob};
-use swimring_membership::ordered::OrderedSet;
+use swimring_membership::ordered::{OrderedMap, OrderedSet};
 use swimring_membership::{Instant, State};
 use swimring_ring::KeyHash;
 use swimring_runtime::calls::CallOptions;
@@ -21,14 +21,17 @@ use swimring_values::replica::stored::counter::KEYS_WITH_KINDS;
 use swimring_values::replica::stored::entity::{MARK, is_removed};
 use swimring_values::replica::stored::entries::{Entries, Entry};
 use swimring_values::replica::{Access, GROUPS_LOG2};
-use swimring_values::store::{SavedValues, Store};
+use swimring_values::store::{Replica, SavedValues, Store};
 
+pub use self::snapshots::SNAPSHOT_LOST;
+use self::snapshots::Snapshots;
 use super::{ANSWER_TIMEOUT, Failed, PATIENCE, answer_of};
 use crate::parcels::{self, Parcels};
 use crate::rdb::Record;
 use crate::service::unix_ms;
 
 pub(crate) mod holders;
+mod snapshots;
 
 pub(crate) const SERVICE: &str = "swimring.export";
 
@@ -36,6 +39,8 @@ pub(crate) const SERVICE: &str = "swimring.export";
 const PAGE_BYTES: u64 = 4 << 20;
 const PART_BYTES_MIN: u64 = 32 << 10;
 const PART_BYTES_MAX: u64 = 512 << 10;
+/// What a record takes in a page besides its key and its value.
+const RECORD_BYTES: usize = 32;
 /// How long a dead member may still come back with values, in seconds: as long as stores keep tombstones for it.
 const EXPECTED_FOR_S: u64 = 3_600;
 
@@ -58,7 +63,7 @@ pub(super) struct Question {
     /// The digest of the ring. An owner with another one answers `None`.
     pub(super) ring: u128,
     pub(super) from: Position,
-    /// Only a value exactly at `from` may exceed this. So one owner at most sends a long value for a page.
+    /// Only the first value at the key hash of `from` may exceed this. So one owner at most sends a long value for a page.
     pub(super) bytes_max: u64,
     /// The time of day at the asking node. Times of expiry are told by that, so a wrong clock of an owner does not matter.
     pub(super) unix_ms: i64,
@@ -90,17 +95,19 @@ pub(super) struct Part {
 pub(super) enum Until {
     End,
     Before(Position),
-    /// Only at the position that it was asked for. The value there may leave no room for another key in the answer.
+    /// Only at the position that it was asked for. Releases up to 0.1.5 send this.
     AfterFirst,
 }
 
 pub(crate) fn service(store: Store, parcels: Parcels) -> service::Entry {
+    let snapshots = Arc::new(Snapshots::of(store.clone()));
     let answer = move |request: Request| {
         let store = store.clone();
         let parcels = parcels.clone();
+        let snapshots = Arc::clone(&snapshots);
         async move {
             let question = codec::decode_long(&request.body).map_err(|_| "this is not a question about values")?;
-            let answer = encode(&part(&store, &question).await);
+            let answer = encode(&part(&store, &snapshots, &question).await.transpose()?);
             let calls = store.calls().ok_or("the node has ended")?;
             Ok::<_, ServiceError>(parcels.wrap(&calls, answer))
         }
@@ -108,22 +115,34 @@ pub(crate) fn service(store: Store, parcels: Parcels) -> service::Entry {
     service::Entry::new(handler(answer)).everywhere()
 }
 
-/// Looks at each group by itself, so that no call waits long.
-async fn part(store: &Store, question: &Question) -> Option<Part> {
+/// Looks at each group by itself, so that no call waits long. `None`: this node has another ring.
+async fn part(store: &Store, snapshots: &Snapshots, question: &Question) -> Option<Result<Part, &'static str>> {
     let mut listing = Listing::new(question, store.now()?);
     let mut group = group_of(question.from.0);
+    let mut snapshot = snapshots::named_in(&question.from);
     while group < 1 << GROUPS_LOG2 && matches!(listing.part.until, Until::End) {
         store.claimed(group.into()).await;
         let now = store.now()?;
-        store.with(|replica| {
-            if replica.serves_group(question.ring, group)? {
-                listing.add_group(replica.entries(), now, group, |key_hash| replica.access(key_hash) == Access::Served);
-                group += 1;
-            }
-            Some(())
+        let is_served = |replica: &Replica, key_hash| replica.access(key_hash) == Access::Served;
+        if !store.with(|replica| replica.serves_group(question.ring, group))?? {
+            continue;
+        }
+        if let Some(id) = snapshot {
+            // The page has only that key hash.
+            let is_owner = store.with(|replica| is_served(replica, KeyHash(question.from.0)))?;
+            return Some(if is_owner { snapshots.list(id, listing) } else { Ok(listing.part) });
+        }
+        let added = store.with(|replica| {
+            let serves = replica.serves_group(question.ring, group)?;
+            Some(serves.then(|| listing.add_group(replica.entries(), now, group, |hash| is_served(replica, hash))))
         })??;
+        match added {
+            None => {}
+            Some(Added::WholeKeyHashes) => group += 1,
+            Some(Added::Nothing) => snapshot = Some(snapshots.take(KeyHash(question.from.0))?),
+        }
     }
-    Some(listing.part)
+    Some(Ok(listing.part))
 }
 
 struct Listing<'a> {
@@ -134,41 +153,82 @@ struct Listing<'a> {
     bytes: u64,
 }
 
+/// What a page has got of a group.
+#[derive(Copy, Clone, PartialEq, Eq)]
+enum Added {
+    WholeKeyHashes,
+    /// The key hash at which the page begins needs several pages.
+    Nothing,
+}
+
+fn bytes_in_page(entry: &Entry) -> u64 {
+    (entry.content().key().len() + entry.whole_bytes() + RECORD_BYTES) as u64
+}
+
 impl<'a> Listing<'a> {
     fn new(question: &'a Question, asked: Instant) -> Self {
         Self { question, asked, part: Part { records: Vec::new(), until: Until::End }, bytes: 0 }
     }
 
-    fn add_group(&mut self, all: &Entries, now: Instant, group: u16, is_wanted: impl Fn(KeyHash) -> bool) {
-        let Question { from: Position(key_hash, key), bytes_max, unix_ms, .. } = self.question;
-        let entries = all.group(group.into());
-        let from = (*key_hash, &**key);
-        let positions = entries.iter().enumerate().map(|(at, entry)| ((entry.place().0, entry.content().key()), at));
-        // Not sorted as a whole: keys with one tag can fill a group with many pages.
-        let mut left: BinaryHeap<_> = positions.filter(|(position, _)| *position >= from).map(Reverse).collect();
-        while let Some(Reverse((position @ (key_hash, key), at))) = left.pop() {
-            let entry = &entries[at];
-            if !entry.is_live(now) || !is_wanted(entry.place()) {
-                continue;
+    /// The values of a group that the earlier pages have not had.
+    fn left_in<'b>(&self, all: &'b Entries, now: Instant, group: u16) -> impl Iterator<Item = &'b Entry> + use<'a, 'b> {
+        let Position(key_hash, key) = &self.question.from;
+        let is_left = move |entry: &&Entry| (entry.place().0, entry.content().key()) >= (*key_hash, &**key);
+        all.group(group.into()).iter().filter(move |entry| entry.is_live(now)).filter(is_left)
+    }
+
+    /// Adds each key hash as a whole, because the store's lock is held meanwhile.
+    fn add_group(&mut self, all: &Entries, now: Instant, group: u16, is_wanted: impl Fn(KeyHash) -> bool) -> Added {
+        let mut by_key_hash: OrderedMap<u64, Vec<&Entry>> = OrderedMap::new();
+        for entry in self.left_in(all, now, group).filter(|entry| is_wanted(entry.place())) {
+            by_key_hash.entry(entry.place().0).or_default().push(entry);
+        }
+        for (key_hash, mut entries) in by_key_hash {
+            let bytes: u64 = entries.iter().copied().map(bytes_in_page).sum();
+            let fits = self.bytes + bytes <= self.question.bytes_max;
+            if !fits && key_hash != self.question.from.0 {
+                self.part.until = Until::Before(Position(key_hash, Vec::new()));
+                break;
             }
-            // Saves copying a long value that has to wait for its own page.
-            if self.bytes + entry.whole_bytes() as u64 > *bytes_max && position != from {
-                self.part.until = Until::Before(Position(key_hash, key.into()));
-                return;
+            if !fits && entries.len() > 1 {
+                return Added::Nothing;
             }
-            let unix_ms_of = |at: Instant| unix_ms + at.since(self.asked).as_millis() as i64;
-            let Some(record) = record_of(all, now, entry, unix_ms_of) else { continue };
-            self.bytes += (record.bytes() + size_of_val(&key_hash)) as u64;
-            if self.bytes > *bytes_max && position != from {
-                self.part.until = Until::Before(Position(key_hash, key.into()));
-                return;
+            entries.sort_unstable_by_key(|entry| entry.content().key());
+            for entry in entries {
+                self.add(all, now, entry);
             }
-            self.part.records.push((key_hash, record));
-            if self.bytes > *bytes_max {
-                self.part.until = Until::AfterFirst;
-                return;
+            if !fits {
+                self.end_after_first_key_hash();
+                break;
             }
         }
+        Added::WholeKeyHashes
+    }
+
+    /// Adds sorted entries of the first key hash while they fit. If some are left, the next position ends with `suffix`.
+    fn add_some<'b>(&mut self, all: &Entries, now: Instant, entries: impl Iterator<Item = &'b Entry>, suffix: &[u8]) {
+        let mut last_key: Option<&[u8]> = None;
+        for entry in entries {
+            if let Some(last_key) = last_key.filter(|_| self.bytes + bytes_in_page(entry) > self.question.bytes_max) {
+                self.part.until = Until::Before(Position(self.question.from.0, [last_key, &[0], suffix].concat()));
+                return;
+            }
+            self.add(all, now, entry);
+            last_key = Some(entry.content().key());
+        }
+        self.end_after_first_key_hash();
+    }
+
+    fn add(&mut self, all: &Entries, now: Instant, entry: &Entry) {
+        let unix_ms_of = |at: Instant| self.question.unix_ms + at.since(self.asked).as_millis() as i64;
+        let record = record_of(all, now, entry, unix_ms_of);
+        self.part.records.extend(record.map(|record| (entry.place().0, record)));
+        self.bytes += bytes_in_page(entry);
+    }
+
+    fn end_after_first_key_hash(&mut self) {
+        let next = self.question.from.0.checked_add(1);
+        self.part.until = next.map_or(Until::End, |key_hash| Until::Before(Position(key_hash, Vec::new())));
     }
 }
 
@@ -218,6 +278,7 @@ pub async fn page(values: &Values, from: &Position, expected: usize, allow_dead:
     let give_up = tokio::time::Instant::now() + PATIENCE;
     loop {
         let attempt = match holders::stalled_lists(&node.view()) {
+            Some(_) if snapshots::named_in(from).is_some() => return Err(SNAPSHOT_LOST.into()),
             Some(lists) => holders::ask(node, &lists, from).await,
             None => ask_owners(node, from).await,
         };

@@ -21,6 +21,7 @@ use swimring_values::store::{Copied, Replica, Store, content};
 
 use super::export::{is_entity, other_encoding};
 use super::{ANSWER_TIMEOUT, Failed, PARCEL_TIMEOUT, PATIENCE, answer_of};
+use crate::commands::DATABASES;
 use crate::commands::expiry::TTL_MS_MAX;
 use crate::node::Redis;
 use crate::parcels;
@@ -179,6 +180,7 @@ fn as_new_write(replica: &Replica, now: Instant, key_hash: KeyHash, record: &Rec
 /// Whether all members understand a record. One that does not would misread it once it owns the key.
 fn is_understood(view: &View, record: &Record) -> bool {
     let format = match (&*record.key.0, &*record.value.0) {
+        ([KEYS_WITH_KINDS, database, ..], _) if *database >= DATABASES => Formats::PATCHES,
         ([KEYS_WITH_KINDS, ..], [SET | SORTED_SET, ..]) => Formats::COLLECTIONS,
         ([KEYS_WITH_KINDS, ..], [STREAM, ..]) => Formats::QUEUES,
         (key, _) if is_entity(key) => Formats::ENTITIES,

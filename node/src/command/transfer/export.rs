@@ -1,7 +1,7 @@
 //! Writes the values of a cluster or of saved files to a file, which gets its name only once it is complete.
 
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, BufWriter, IsTerminal, Write};
+use std::io::{self, BufWriter, IsTerminal, Seek, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -9,12 +9,16 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use serde::Serialize;
 use swimring::rdb::{KeyParts, Record, Writer};
 use swimring::server::transfer::{Page, Position};
-use swimring_redis::transfer::export::saved_records;
+use swimring_redis::transfer::export::{SNAPSHOT_LOST, saved_records};
 use swimring_values::store::SavedValues;
 
 use super::destination::Destination;
+use super::renumbering::Renumbering;
 use super::{Endpoint, is_standard_stream, saved_files};
 use crate::command::{EndSignals, Failure, PROBLEM_FOUND, REFUSED, WRONG_USAGE};
+
+/// Enough for a rolling restart, which moves a key hash away and back.
+const ATTEMPTS: usize = 5;
 
 /// Where the values come from.
 #[derive(Copy, Clone)]
@@ -30,7 +34,7 @@ struct Exported {
     other_values: u64,
 }
 
-pub(super) async fn run(source: Source<'_>, file: &Path, json: bool) -> Result<(), Failure> {
+pub(super) async fn run(source: Source<'_>, renumbering: &Renumbering, file: &Path, json: bool) -> Result<(), Failure> {
     if saved_files::suffix_of(file).is_some() {
         let problem = format!("the export would replace the saved file {}; to read that, use --from", file.display());
         return Err(Failure(WRONG_USAGE, problem));
@@ -43,13 +47,13 @@ pub(super) async fn run(source: Source<'_>, file: &Path, json: bool) -> Result<(
         None if io::stdout().is_terminal() => {
             return Err(Failure(WRONG_USAGE, "the export is binary: name a file, or redirect standard output".into()));
         }
-        None => write(source, io::stdout().lock()).await?,
-        Some(Destination::Stream(stream)) => write(source, stream).await?,
+        None => write(source, renumbering, io::stdout().lock()).await?,
+        Some(Destination::Stream(stream)) => write(source, renumbering, stream).await?,
         Some(Destination::File(path)) => {
             let mut signals = EndSignals::listen()?;
             let draft = Draft::create(path).map_err(cannot_create)?;
             let written = tokio::select! {
-                written = write(source, &draft.file) => written,
+                written = write_file(source, renumbering, &draft.file) => written,
                 () = signals.received(1) => Err(Failure(PROBLEM_FOUND, "the export was interrupted".into())),
             };
             let renamed = written.and_then(|exported| draft.rename().map(|()| exported).map_err(cannot_write));
@@ -71,17 +75,31 @@ pub(super) async fn run(source: Source<'_>, file: &Path, json: bool) -> Result<(
     Ok(())
 }
 
-async fn write(source: Source<'_>, sink: impl Write) -> Result<Exported, Failure> {
+/// Unlike a stream, a file can begin again.
+async fn write_file(source: Source<'_>, renumbering: &Renumbering, mut file: &File) -> Result<Exported, Failure> {
+    for _ in 1..ATTEMPTS {
+        match write(source, renumbering, file).await {
+            Err(Failure(_, why)) if why.ends_with(SNAPSHOT_LOST) => {
+                file.set_len(0).and_then(|()| file.rewind()).map_err(cannot_write)?;
+            }
+            result => return result,
+        }
+    }
+    write(source, renumbering, file).await
+}
+
+async fn write(source: Source<'_>, renumbering: &Renumbering, sink: impl Write) -> Result<Exported, Failure> {
     let time_of_day = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let mut writer =
         Writer::new(BufWriter::with_capacity(1 << 16, sink), time_of_day.as_secs()).map_err(cannot_write)?;
     let mut exported = Exported::default();
-    let mut add = |record: &Record| {
+    let mut add = |mut record: Record| {
+        renumbering.apply(&mut record)?;
         match KeyParts::of(&record.key.0) {
             Some(KeyParts::Map(..)) => exported.other_values += 1,
             _ => exported.redis_keys += 1,
         }
-        writer.write(record).map_err(cannot_write)
+        writer.write(&record).map_err(cannot_write)
     };
     match source {
         Source::Cluster { node, allow_dead } => {
@@ -89,13 +107,13 @@ async fn write(source: Source<'_>, sink: impl Write) -> Result<Exported, Failure
             let mut from = Some(Position::default());
             while let Some(position) = from {
                 let Page { records, next } = node.ask(&path, &position).await?;
-                records.iter().try_for_each(&mut add)?;
+                records.into_iter().try_for_each(&mut add)?;
                 from = next;
             }
         }
         Source::Files(saved) => {
             for record in saved_records(saved, time_of_day.as_millis() as u64) {
-                add(&record)?;
+                add(record)?;
                 // Lets Ctrl-C interrupt.
                 tokio::task::coop::consume_budget().await;
             }

@@ -11,6 +11,7 @@ use serde_json::json;
 use swimring::rdb::{Item, KeyParts, ReadError, Reader, Reason, Record, Skipped};
 use swimring::server::transfer::{BATCH_BYTES_MAX, Verdict};
 
+use super::renumbering::Renumbering;
 use super::{Endpoint, is_standard_stream};
 use crate::command::consent::Consent;
 use crate::command::{Failure, INTERNAL_ERROR, PROBLEM_FOUND, WRONG_USAGE};
@@ -25,6 +26,7 @@ const NAME_BYTES_MAX: usize = 100;
 pub(super) async fn run(
     node: &Endpoint,
     path: &Path,
+    renumbering: &Renumbering,
     replace: bool,
     consent: &Consent,
     json: bool,
@@ -32,7 +34,8 @@ pub(super) async fn run(
     let name = if is_standard_stream(path) { "standard input".into() } else { path.display().to_string() };
     let file = open(path).map_err(|problem| Failure(WRONG_USAGE, format!("cannot open {name}: {problem}")))?;
     let unreadable = |problem: ReadError| Failure(PROBLEM_FOUND, format!("cannot read {name}: {problem}"));
-    check(&file).map_err(unreadable).map_err(|Failure(code, why)| Failure(code, why + ". Nothing was imported"))?;
+    check(&file, renumbering, unreadable)
+        .map_err(|Failure(code, why)| Failure(code, why + ". Nothing was imported"))?;
     if replace {
         consent.ask(&format!(
             "--replace discards the present value of each key in {name}, even if it is newer, in the cluster at {}. \
@@ -40,7 +43,8 @@ pub(super) async fn run(
             node.address
         ))?;
     }
-    let mut import = Import { node, path: format!("/data/import?replace={replace}"), tally: Tally::default() };
+    let mut import =
+        Import { node, renumbering, path: format!("/data/import?replace={replace}"), tally: Tally::default() };
     if let Err(Failure(code, why)) = import.all(&file, unreadable).await {
         let stored = import.tally.imported;
         return Err(Failure(code, format!("{why}. The import has stopped; at least {stored} values were stored")));
@@ -70,18 +74,24 @@ fn reader(file: &File) -> Result<Reader<BufReader<&File>>, ReadError> {
 }
 
 /// Reads a file to its checksum, and goes back. A pipe can be read only once, so it is not checked.
-fn check(mut file: &File) -> Result<(), ReadError> {
-    if !file.metadata().map_err(ReadError::Io)?.is_file() {
+fn check(mut file: &File, renumbering: &Renumbering, unreadable: impl Fn(ReadError) -> Failure) -> Result<(), Failure> {
+    let failed = |problem| unreadable(ReadError::Io(problem));
+    if !file.metadata().map_err(failed)?.is_file() {
         return Ok(());
     }
-    let start = file.stream_position().map_err(ReadError::Io)?;
-    let mut reader = reader(file)?;
-    while reader.read()?.is_some() {}
-    file.seek(io::SeekFrom::Start(start)).map(drop).map_err(ReadError::Io)
+    let start = file.stream_position().map_err(failed)?;
+    let mut reader = reader(file).map_err(&unreadable)?;
+    while let Some(item) = reader.read().map_err(&unreadable)? {
+        if let Item::Record(mut record) = item {
+            renumbering.apply(&mut record)?;
+        }
+    }
+    file.seek(io::SeekFrom::Start(start)).map(drop).map_err(failed)
 }
 
 struct Import<'a> {
     node: &'a Endpoint,
+    renumbering: &'a Renumbering,
     /// The path of each request.
     path: String,
     tally: Tally,
@@ -97,7 +107,8 @@ impl Import<'_> {
                 Item::Skipped(Skipped { database, name, reason }) => {
                     self.tally.skip(reason, database.map(|database| format!("database {database}")), &name.0);
                 }
-                Item::Record(record) => {
+                Item::Record(mut record) => {
+                    self.renumbering.apply(&mut record)?;
                     if bytes + record.bytes() > BATCH_BYTES_MAX {
                         self.send(&batch).await?;
                         batch = Vec::new();

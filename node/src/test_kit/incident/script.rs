@@ -120,13 +120,15 @@ keywords! {
         Order = "orders",
         /// Two Redis lists with one tag. Clients push jobs to one, and blocked workers move them to the other.
         Queue = "queues",
+        /// A Redis list of jobs. A transaction pushes a job, and stores its data at another key hash.
+        Job = "jobs",
     }
 }
 
 impl Kind {
-    /// What `all` stands for in a plan. Queues need the majority rule.
+    /// What `all` stands for in a plan. Queues and jobs need the majority rule.
     pub fn of_every_mode() -> Vec<Self> {
-        Self::ALL.iter().copied().filter(|kind| *kind != Self::Queue).collect()
+        Self::ALL.iter().copied().filter(|kind| !matches!(kind, Self::Queue | Self::Job)).collect()
     }
 }
 

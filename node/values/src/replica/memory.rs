@@ -29,7 +29,7 @@ impl<W> Replica<W> {
     }
 
     fn transfer_bytes(&self) -> usize {
-        self.mode.transfers().staging.memory()
+        self.mode.transfers().staging.memory() + self.stored.entries.snapshot_memory()
     }
 
     /// Without what only its node knows.

@@ -198,6 +198,7 @@ impl<W> Stored<W> {
     pub(super) fn take(&mut self, now: Instant, change: Change, patch: Option<&[u8]>) -> Result<(), Full> {
         let is_cached = match self.evictions.policy {
             Eviction::None => false,
+            _ if entries::is_never_evicted(change.content.key()) => false,
             Eviction::VolatileLru | Eviction::VolatileTtl => change.expires.is_some(),
             _ => true,
         };

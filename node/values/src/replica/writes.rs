@@ -258,6 +258,12 @@ impl<W> Replica<W> {
         Ok(())
     }
 
+    /// For the snapshots of an export. Writes must not go this way, because they would get no copies.
+    #[doc(hidden)]
+    pub fn entries_mut(&mut self) -> &mut entries::Entries {
+        &mut self.stored.entries
+    }
+
     /// Takes an entry as it was in another store of this process.
     ///
     /// # Errors

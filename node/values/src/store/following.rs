@@ -82,6 +82,9 @@ impl Store {
         self.0.has_collections.store(cluster.present().all(|member| member.has_collections), Relaxed);
         self.0.has_queues.store(cluster.has_queues(), Relaxed);
         self.0.has_patches.store(cluster.has_patches(), Relaxed);
+        if known.is_none() {
+            self.0.ring_changed_at.store(now.as_nanos(), Relaxed);
+        }
         let is_alone = held.is_alone || self.0.node.get().is_none();
         if is_alone {
             cluster.others.clear();

@@ -8,7 +8,9 @@ use super::circumstances::{Circumstances, is_serving};
 use super::{limits, rollbacks, slow_disks};
 use crate::incident::anomalies::{CLOCK_SKEW, Miss};
 use crate::incident::findings::Rule;
-use crate::incident::history::{DiskLoss, NEVER, Nodes, Operation, Period, Process, SetAside, Snapshot, overlap};
+use crate::incident::history::{
+    DiskLoss, NEVER, Nodes, Operation, Outcome, Period, Process, SetAside, Snapshot, overlap,
+};
 use crate::incident::script::{Kind, Verb};
 use crate::incident::settings::lifetime;
 
@@ -54,6 +56,19 @@ impl<'a> Case<'a> {
             .or_else(of_all_modes)
             .or_else(forgotten)
             .or_else(|| self.rule_of_crashed_side())
+            .or_else(|| self.rule_of_refused_replicas())
+    }
+
+    /// A value may lack its replicas until the cluster has settled. So it is gone with any of its holders.
+    fn rule_of_refused_replicas(&self) -> Option<Rule> {
+        let run = self.run;
+        let is_full = run.history.operations.iter().any(|operation| operation.outcome == Outcome::Full);
+        let has_all_replicas = |now: &Snapshot| now.is_settled && now.nodes.iter().all(|node| !node.has_gap);
+        let mut later = run.history.during(&self.period).iter().filter(|now| now.at > self.write.time.end);
+        let copied_at = later.find(|now| has_all_replicas(now)).map_or(self.period.end, |now| now.at);
+        let uncopied = self.period.start..copied_at;
+        let has_lost_holder = run.ends_in(&uncopied).next().is_some() || run.splits_in(&uncopied).next().is_some();
+        (run.settings.has_small_stores && is_full && has_lost_holder).then_some(Rule::StoreFull)
     }
 
     fn rule_of_new_seeds(&self) -> Option<Rule> {
@@ -315,7 +330,8 @@ impl<'a> Case<'a> {
             self.run.history.disk_losses.iter().filter(|loss| loss.node == node && self.period.contains(&loss.at));
         // A collection is saved in parts, so it can be lost although the part with this write is readable.
         losses.any(|loss| {
-            !loss.kept.contains(&self.miss.write) || matches!(self.kind, Kind::List | Kind::Transfer | Kind::Queue)
+            !loss.kept.contains(&self.miss.write)
+                || matches!(self.kind, Kind::List | Kind::Transfer | Kind::Queue | Kind::Job)
         }) || self.is_below_mount_point(node)
     }
 

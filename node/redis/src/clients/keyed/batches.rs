@@ -19,7 +19,7 @@ const BATCH_BYTES_MAX: usize = 1 << 20;
 
 /// A command for one key.
 #[derive(Copy, Clone)]
-pub(super) struct Part<'a> {
+pub(crate) struct Part<'a> {
     pub(super) key_hash: KeyHash,
     pub(super) command: &'a Command,
     pub(super) of: &'a Keyed,
@@ -27,9 +27,15 @@ pub(super) struct Part<'a> {
     pub(super) repetition: Repetition,
     /// The position of its reply among those of all parts.
     pub(super) answer: usize,
+    /// See [`signals`](crate::signals). The same for all parts at its key hash.
+    pub(super) is_early: bool,
 }
 
-impl Part<'_> {
+impl<'a> Part<'a> {
+    pub(crate) fn new(of: &'a Keyed, part: usize, key_hash: KeyHash, answer: usize, is_early: bool) -> Self {
+        Self { key_hash, command: &of.parts[part], of, repetition: Repetition::Never, answer, is_early }
+    }
+
     pub(super) fn is_read(&self) -> bool {
         self.of.definition.spec.is_read
     }
@@ -57,7 +63,7 @@ pub(super) fn group_by_owner<'a>(redis: &Redis, parts: &[Part<'a>]) -> Vec<Owner
     for together in parts.chunk_by(Part::is_beside) {
         let owner = view.value_ring().owner(together[0].key_hash).ok();
         let is_program = together.iter().any(|part| part.of.step.is_some());
-        let at = last_batches.entry(owner).or_insert(batches.len());
+        let at = last_batches.entry((owner, together[0].is_early)).or_insert(batches.len());
         if is_program || batches.get(*at).is_none_or(OwnerBatch::is_full) {
             *at = batches.len();
             batches.push(OwnerBatch { owner, parts: Vec::new(), is_program, bytes: 0 });
@@ -78,13 +84,17 @@ impl<'a> OwnerBatch<'a> {
         self.parts.iter().all(Part::is_read)
     }
 
+    fn is_early(&self) -> bool {
+        self.parts[0].is_early
+    }
+
     fn commands(&self) -> impl ExactSizeIterator<Item = &'a Command> + Clone {
         self.parts.iter().map(|part| part.command)
     }
 
     /// Whether the owner's own node has to make a call too.
     pub(super) fn needs_call(&self) -> bool {
-        self.is_program || self.parts.iter().any(|part| part.repetition != Repetition::Never)
+        self.is_program || self.is_early() || self.parts.iter().any(|part| part.repetition != Repetition::Never)
     }
 
     fn tickets(&self) -> Tickets {
@@ -100,7 +110,7 @@ impl<'a> OwnerBatch<'a> {
         watched: &[(Bytes, u64)],
         may_share: bool,
     ) -> Result<BatchReplies, Failure> {
-        let is_shared = may_share && !self.is_program && sharing::takes(redis, self.commands());
+        let is_shared = may_share && !self.is_program && !self.is_early() && sharing::takes(redis, self.commands());
         if is_shared && let Some(owner) = self.owner {
             let route = Route { owner, database, is_read: self.is_read() };
             return Ok(Some(sharing::ask(redis, route, self.commands(), &self.tickets()).await?.into_vec()));
@@ -113,9 +123,10 @@ impl<'a> OwnerBatch<'a> {
     }
 
     async fn send_alone<'b>(&'b self, redis: &Redis, mut batch: Batch<'b>) -> Result<BatchReplies, Failure> {
-        let tag = Bytes::copy_from_slice(self.parts[0].of.tag_of(self.parts[0].command));
+        let tag = Bytes::copy_from_slice(self.parts[0].of.routing_key(batch.database, self.parts[0].command));
         let send = |batch: &Batch<'_>| {
-            call(redis.calls(), tag.clone(), batch.encode_with(&redis.calls().clock, &self.tickets()), self.is_read())
+            let body = batch.encode_with(&redis.calls().clock, &self.tickets(), self.is_early());
+            call(redis.calls(), tag.clone(), body, self.is_read())
         };
         if redis.has_queues() {
             let replies = send(&batch).await?;

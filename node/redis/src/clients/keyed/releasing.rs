@@ -7,7 +7,7 @@ use swimring_values::replica::stored::receipts::WriteId;
 use tokio::sync::Semaphore;
 
 use super::batches::Part;
-use super::{Keyed, Origin, Progress};
+use super::{ANSWER_BYTES_MAX, Keyed, Origin, Progress};
 use crate::clients::repeating::Repetition;
 use crate::service::Ticket;
 
@@ -46,10 +46,10 @@ pub(super) fn release(origin: Origin<'_>, writes: Vec<Answered>) {
             let ticket = Ticket { id: write.id.of_release(), is_repeated: false };
             let key_hash = redis.host().hash(&write.tag);
             let repetition = Repetition::With(ticket);
-            parts.push(Part { key_hash, command: &of.parts[0], of, repetition, answer: parts.len() });
+            parts.push(Part { repetition, ..Part::new(of, 0, key_hash, parts.len(), false) });
         }
         let origin = Origin { redis: &redis, database, client: None };
-        if let Err(error) = Progress::new(origin, &[], parts).run().await {
+        if let Err(error) = Progress::new(origin, &[], parts, ANSWER_BYTES_MAX).run().await {
             tracing::debug!(?error, "receipts keep their replies until they expire");
         }
     });

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use tokio::time::timeout;
 
-use super::super::{FAILED_LOGIN_PAUSE, LOGIN_TIMEOUT, info};
+use super::super::{FAILED_LOGIN_PAUSE, LOGIN_TIMEOUT, info, listing};
 use super::{MoveNotice, ReplyMode, Session, unknown_subcommand};
 use crate::commands::reply::Reply;
 use crate::commands::run::syntax_error;
@@ -85,7 +85,7 @@ impl Session {
         Ok(info::hello(is_resp3, self.client.id))
     }
 
-    pub(super) fn client(&mut self, arguments: &[Bytes], words: &[String]) -> Result<Reply, Reply> {
+    pub(super) async fn client(&mut self, arguments: &[Bytes], words: &[String]) -> Result<Reply, Reply> {
         match (&*words[0], &arguments[1..]) {
             ("ID", []) => Ok(Reply::Integer(self.client.id as i64)),
             ("GETNAME", []) if self.name.is_empty() => Ok(Reply::Null),
@@ -127,7 +127,7 @@ impl Session {
                 self.note("CLIENT", &[]);
                 Ok(Reply::text(self.client.describe()))
             }
-            ("LIST", options) => self.shared.clients.list(options),
+            ("LIST", options) => listing::list(&self.shared.redis, &self.shared.clients, options).await,
             ("KILL", options @ [_, ..]) => {
                 let killed = self.shared.clients.kill(self.client.id, options);
                 self.is_over |= self.client.is_killed();

@@ -2,16 +2,18 @@
 
 use bytes::Bytes;
 
-use super::{Session, is_keyed};
+use super::{ReplyMode, Session, is_keyed};
 use crate::clients::keyed::{Keyed, Step};
 use crate::clients::list::Stage;
+use crate::clients::pipeline::Queued;
+use crate::clients::pubsub::message_of;
 use crate::clients::{blocked, scripts, sets};
 use crate::commands::blocking::{Blocking, Wait, streams_as_map};
 use crate::commands::reply::Reply;
 use crate::commands::run::CommandResult;
 use crate::commands::split::Command;
 use crate::commands::table::{Definition, Family, Keys};
-use crate::commands::tag;
+use crate::commands::{live_together, routing_key};
 
 /// How commands have come together.
 #[derive(Copy, Clone, PartialEq, Eq)]
@@ -27,31 +29,71 @@ pub(super) enum Routed {
     Alone(Result<&'static Definition, Reply>, Command),
 }
 
-impl Routed {
-    /// Whether it can run together with the commands before it. A full store refuses a program as a whole, so in a
-    /// pipeline, scripts stay apart from other commands.
-    pub(super) fn may_follow(&self, sequence: Sequence, last: Option<&Keyed>) -> bool {
-        let Self::ToOwners(next) = self else { return false };
-        sequence == Sequence::Transaction || last.is_none_or(|last| last.is_in_program() == next.is_in_program())
-    }
+/// What a command has to wait for.
+pub(super) enum Next {
+    /// Only for its turn in the pipeline.
+    Queued(Queued),
+    /// The same for the commands of a transaction.
+    Transaction(Vec<Queued>),
+    Blocks(Box<Blocking>),
+    /// For the end of all earlier commands. The later ones wait for it.
+    Alone(Result<&'static Definition, Reply>, Command),
 }
 
 impl Session {
+    /// Runs a command at once if neither its effect nor its reply depends on the earlier ones.
+    pub(super) async fn next(
+        &mut self,
+        sequence: Sequence,
+        definition: Result<&'static Definition, Reply>,
+        command: Command,
+    ) -> Next {
+        if self.reply_mode != ReplyMode::All {
+            return Next::Alone(definition, command);
+        }
+        let routed = match definition {
+            Ok(definition) if self.transaction.is_none() => self.route(sequence, definition, command).await,
+            definition => Routed::Alone(definition, command),
+        };
+        let (definition, command) = match routed {
+            Routed::ToOwners(command) => return Next::Queued(Queued::ToOwners(command)),
+            Routed::Blocks(command) => return Next::Blocks(command),
+            Routed::Alone(definition, command) => (definition, command),
+        };
+        let waiting = definition.as_ref().ok().map(|definition| &definition.spec).filter(|spec| !self.queues(spec));
+        match waiting.map(|spec| spec.name) {
+            None | Some("MULTI" | "DISCARD" | "PING" | "ECHO") => {
+                Next::Queued(Queued::Answered(Box::pin(self.run_one(definition, command)).await))
+            }
+            Some(name @ ("PUBLISH" | "SPUBLISH")) => Next::Queued(Queued::Publish(message_of(name, &command[1..]))),
+            Some("EXEC") => match Box::pin(self.take_ordinary_transaction()).await {
+                Some(commands) => Next::Transaction(commands),
+                None => Next::Alone(definition, command),
+            },
+            Some(_) => Next::Alone(definition, command),
+        }
+    }
+
     pub(super) async fn route(&self, sequence: Sequence, definition: &'static Definition, command: Command) -> Routed {
         let redis = &self.shared.redis;
+        let database = self.database;
         let routed = match (definition.family, definition.spec.keys) {
             (Family::Sets, Keys::Each)
-                if sequence == Sequence::Pipeline && sets::are_apart(&definition.spec, &command) =>
+                if sequence == Sequence::Pipeline && sets::are_apart(database, &definition.spec, &command) =>
             {
                 Ok(Routed::Alone(Ok(definition), command))
             }
-            (Family::Sets, Keys::Each) if redis.has_patches() && sets::are_together(&definition.spec, &command) => {
+            (Family::Sets, Keys::Each)
+                if redis.has_patches() && sets::are_together(database, &definition.spec, &command) =>
+            {
                 Ok(Routed::ToOwners(Keyed::undivided(definition, command)))
             }
-            _ if is_keyed(&definition.spec, &command) => Ok(Routed::ToOwners(Keyed::new(definition, command))),
+            _ if is_keyed(database, &definition.spec, &command) => {
+                Ok(Routed::ToOwners(Keyed::new(definition, command)))
+            }
             (Family::Blocking, _) => self.route_blocking(sequence, definition, command),
             (Family::Scripts, Keys::Script) if redis.has_queues() => {
-                Box::pin(scripts::prepare(redis, definition, command)).await.map(Routed::ToOwners)
+                Box::pin(scripts::prepare(redis, database, definition, command)).await.map(Routed::ToOwners)
             }
             _ => Ok(Routed::Alone(Ok(definition), command)),
         };
@@ -64,12 +106,12 @@ impl Session {
         definition: &'static Definition,
         command: Command,
     ) -> Result<Routed, Reply> {
-        let blocking = Blocking::parse(definition.spec.name, &command[1..])?;
+        let blocking = Blocking::parse(self.database, definition.spec.name, &command[1..])?;
         if sequence == Sequence::Pipeline && blocking.wait != Wait::Never {
             return Ok(Routed::Blocks(Box::new(blocking)));
         }
-        let first_tag = tag(&blocking.keys[0]);
-        if blocking.keys.iter().any(|key| tag(key) != first_tag) {
+        let first_tag = routing_key(self.database, &blocking.keys[0]);
+        if !live_together(self.database, &blocking.keys) {
             return Ok(Routed::Alone(Ok(definition), command));
         }
         let answers_with_map = self.is_resp3 && blocking.is_read();
@@ -78,19 +120,22 @@ impl Session {
     }
 
     pub(crate) fn is_blocked(&self) -> bool {
-        self.blocked.is_some()
+        self.blocked.is_some() && self.pipeline.is_empty()
     }
 
-    /// Runs the command at which [`run`](Self::run) has stopped.
+    /// Runs the command at which [`run`](Self::run) has stopped. `None`: the connection ends without a reply.
     pub(crate) async fn run_blocked(&mut self) -> Option<Reply> {
         let command = self.blocked.take()?;
+        let is_endless = command.wait == Wait::Forever;
         let reply = self.run_blocking(*command).await.unwrap_or_else(|error| error);
-        self.is_over |= self.client.has_gone();
-        Some(reply)
+        // Applications expect no timeout where they have set none.
+        let is_unanswered = is_endless && reply == Reply::NullArray;
+        self.is_over |= self.client.has_gone() || is_unanswered;
+        (!is_unanswered).then_some(reply)
     }
 
     pub(super) async fn run_without_waiting(&self, name: &str, command: &Command) -> CommandResult {
-        let mut blocking = Blocking::parse(name, &command[1..])?;
+        let mut blocking = Blocking::parse(self.database, name, &command[1..])?;
         blocking.wait = Wait::Never;
         self.run_blocking(blocking).await
     }

@@ -1,22 +1,27 @@
 //! `MULTI`, `WATCH` and `EXEC`.
 
+use std::collections::VecDeque;
+
 use bytes::Bytes;
 use swimring_membership::ordered::{Entry, OrderedMap};
 
 use super::super::keyed::{self, Keyed, Origin};
+use super::super::pipeline::{Pipeline, Queued};
 use super::super::quota::{LIMITS_IN_WORDS, Quota};
-use super::routing::{Routed, Sequence};
+use super::routing::{Next, Routed, Sequence};
 use super::{Session, no_handler, pacing};
 use crate::commands::reply::Reply;
 use crate::commands::run::CommandResult;
 use crate::commands::split::Command;
 use crate::commands::table::{Definition, Keys, Spec};
-use crate::commands::{cross_slot, database_of, tag};
+use crate::commands::{any_database_of, cross_slot, routing_key};
 
 /// The commands since `MULTI`.
 #[derive(Default)]
 pub(super) struct Transaction {
-    pub(super) commands: Vec<Command>,
+    pub(super) commands: VecDeque<Command>,
+    /// The commands before those, once `EXEC` has arrived.
+    routed: Vec<Queued>,
     /// The commands for one owner have to fit into one call.
     quota: Quota,
     /// See [`pacing::weight`].
@@ -50,7 +55,7 @@ impl Session {
         }
         transaction.weight += pacing::weight([&command]);
         // Copied, because each argument would keep a whole buffer of the connection alive.
-        transaction.commands.push(command.iter().map(|argument| Bytes::copy_from_slice(argument)).collect());
+        transaction.commands.push_back(command.iter().map(|argument| Bytes::copy_from_slice(argument)).collect());
         Reply::Status("QUEUED".into())
     }
 
@@ -95,25 +100,71 @@ impl Session {
         Ok(Reply::ok())
     }
 
+    /// Ends the transaction, and returns its commands, if it can run in the pipeline like other commands.
+    pub(super) async fn take_ordinary_transaction(&mut self) -> Option<Vec<Queued>> {
+        let mut transaction = self.transaction.take_if(|open| !open.is_invalid && self.watched.versions.is_empty())?;
+        self.route_ordinary(&mut transaction).await;
+        if transaction.commands.is_empty() {
+            return Some(transaction.routed);
+        }
+        self.transaction = Some(transaction);
+        None
+    }
+
+    /// Routes the commands of a transaction up to the first one that has to run by itself.
+    async fn route_ordinary(&mut self, transaction: &mut Transaction) {
+        while let Some(command) = transaction.commands.pop_front() {
+            let definition = self.check(&command);
+            match self.next(Sequence::Transaction, definition, command).await {
+                Next::Queued(queued) => transaction.routed.push(queued),
+                Next::Alone(_, command) => return transaction.commands.push_front(command),
+                Next::Transaction(_) | Next::Blocks(_) => unreachable!("a transaction neither nests nor blocks"),
+            }
+            self.count_commands(1);
+        }
+    }
+
+    /// Runs a transaction with commands such as `SELECT` or `KEYS`. Those between two of them run together.
+    async fn execute_in_steps(&mut self, mut transaction: Transaction) -> Vec<Reply> {
+        let mut replies = Vec::new();
+        let mut reply_bytes = 0;
+        loop {
+            let counted = replies.len();
+            self.route_ordinary(&mut transaction).await;
+            let mut pipeline = Pipeline::default();
+            pipeline.push_transaction(self.origin(), std::mem::take(&mut transaction.routed));
+            if let Some(Reply::Array(together)) = pipeline.advance(self.origin()).await.pop() {
+                replies.extend(together);
+            }
+            let Some(command) = transaction.commands.pop_front() else { return replies };
+            let definition = self.check(&command);
+            replies.extend(Box::pin(self.answer_one(definition, command)).await);
+            self.count_commands(1);
+            reply_bytes += replies[counted..].iter().map(Reply::memory).sum::<usize>();
+            if reply_bytes > keyed::ANSWER_BYTES_MAX {
+                replies.extend(transaction.commands.iter().map(|_| keyed::too_long()));
+                return replies;
+            }
+        }
+    }
+
     /// Runs the transaction. The commands on each key run together; without `WATCH`, keys of several owners may be in it.
     async fn execute(&mut self) -> Result<Reply, Reply> {
-        let mut transaction = self.transaction.take().ok_or_else(|| Reply::error("EXEC without MULTI"))?;
+        let transaction = self.transaction.take().ok_or_else(|| Reply::error("EXEC without MULTI"))?;
         let watched = std::mem::take(&mut self.watched).versions;
         if transaction.is_invalid {
             return Err(Reply::Error("EXECABORT Transaction discarded because of previous errors.".into()));
         }
         let Some((database, key)) = watched.keys().next() else {
-            let mut replies = self.run_as(Sequence::Transaction, &mut transaction.commands).await;
-            replies.extend(transaction.commands.iter().map(|_| keyed::too_long()));
-            return Ok(Reply::Array(replies));
+            return Ok(Reply::Array(self.execute_in_steps(transaction).await));
         };
-        self.execute_watched(transaction.commands, *database, tag(key), &watched).await
+        self.execute_watched(transaction.commands, *database, routing_key(*database, key), &watched).await
     }
 
     /// Runs the commands on keys in one step, unless a watched key has changed, and the others after it.
     async fn execute_watched(
         &mut self,
-        commands: Vec<Command>,
+        commands: VecDeque<Command>,
         database: u8,
         tag: &[u8],
         watched: &Versions,
@@ -121,7 +172,7 @@ impl Session {
         let mut keyed = Vec::new();
         let mut others = Vec::new();
         let mut selected = self.database;
-        let mut are_together = watched.keys().all(|(of, key)| *of == database && self::tag(key) == tag);
+        let mut are_together = watched.keys().all(|(of, key)| *of == database && routing_key(database, key) == tag);
         for command in commands {
             let definition = self.check(&command)?;
             let spec = &definition.spec;
@@ -140,7 +191,7 @@ impl Session {
                 return Err(Reply::error(format_args!("{name} cannot be in a transaction with WATCH")));
             }
             if spec.name == "SELECT" {
-                selected = database_of(&command[1]).unwrap_or(selected);
+                selected = any_database_of(&command[1]).unwrap_or(selected);
             }
             others.push(Some((definition, command)));
         }
@@ -156,7 +207,7 @@ impl Session {
             }
             return Ok(Reply::Array(self.run_others(others, Vec::new()).await));
         }
-        if !are_together || !keyed.iter().all(|command| command.is_at(tag)) {
+        if !are_together || !keyed.iter().all(|command| command.is_at(database, tag)) {
             return Err(cross_slot());
         }
         let versions: Vec<(Bytes, u64)> = watched.iter().map(|((_, key), version)| (key.clone(), *version)).collect();

@@ -3,11 +3,14 @@
 //! The holders still have the values in memory. Each sends all that it has, and the highest position of each arc counts,
 //! as it would for the next owner. That needs no write to a disk.
 
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use swimring_forwarder::wire::Scope;
 use swimring_membership::ordered::{OrderedMap, OrderedSet};
-use swimring_membership::{Member, NodeId, Phase, codec};
+use swimring_membership::{Instant, Member, NodeId, Phase, codec};
 use swimring_proto::epochs::{EpochId, List, Lists, Owner};
 use swimring_proto::view::View;
 use swimring_ring::{KeyHash, Placement};
@@ -15,10 +18,11 @@ use swimring_runtime::calls::CallOptions;
 use swimring_runtime::host::Host;
 use swimring_runtime::service::{self, Request, ServiceError, handler};
 use swimring_values::encode;
+use swimring_values::replica::stored::entries::Entries;
 use swimring_values::replica::{GROUPS_LOG2, GroupPositions};
 use swimring_values::store::Store;
 
-use super::{Listing, Page, Part, Position, Question, Until, group_of, join};
+use super::{Added, Listing, Page, Part, Position, Question, Until, group_of, join};
 use crate::parcels::{self, Parcels};
 use crate::transfer::{ANSWER_TIMEOUT, Failed, answer_of};
 
@@ -68,7 +72,9 @@ async fn part(store: &Store, HolderQuestion { page, present, settled }: &HolderQ
         }
         let now = store.now()?;
         let of_group = store.with(|replica| {
-            listing.add_group(replica.entries(), now, group, |_| true);
+            if listing.add_group(replica.entries(), now, group, |_| true) == Added::Nothing {
+                add_first_keys(&mut listing, replica.entries(), now);
+            }
             replica.group_positions(group, *present, *settled)
         })??;
         listing.bytes += encode(&of_group).len() as u64;
@@ -79,6 +85,15 @@ async fn part(store: &Store, HolderQuestion { page, present, settled }: &HolderQ
         tokio::task::coop::consume_budget().await;
     }
     Some(HolderPart { part: listing.part, positions, vouches_for })
+}
+
+/// Adds a page of a large key hash. No snapshot would help, because each page may come from another holder.
+fn add_first_keys(listing: &mut Listing<'_>, all: &Entries, now: Instant) {
+    let key_hash = listing.question.from.0;
+    let left = listing.left_in(all, now, group_of(key_hash)).filter(|entry| entry.place().0 == key_hash);
+    let mut keys: BinaryHeap<_> = left.map(|entry| Reverse(entry.content().key())).collect();
+    let sorted = std::iter::from_fn(|| all.find(KeyHash(key_hash), keys.pop()?.0));
+    listing.add_some(all, now, sorted, b"");
 }
 
 /// The lists of the epochs, if an owner in the present one has given up its keys.

@@ -119,6 +119,9 @@ impl Script {
         let has_queues = self.data.kinds.contains(&super::Kind::Queue);
         let obey_majority = self.options_of_nodes().all(|options| options.majority);
         require(obey_majority || !has_queues, "`kinds=queues` needs `options --majority`")?;
+        let are_durable = obey_majority && self.options_of_nodes().all(|options| options.save_sync);
+        let has_jobs = self.data.kinds.contains(&super::Kind::Job);
+        require(are_durable || !has_jobs, "`kinds=jobs` needs `options --majority --save-sync`")?;
         require(!has_queues || !self.has_older_nodes(), "older nodes have no queues: choose other `kinds`")
     }
 

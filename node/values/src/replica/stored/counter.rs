@@ -9,6 +9,9 @@ use swimring_membership::codec;
 
 /// Keys that begin with this byte have values that begin with their kind.
 pub const KEYS_WITH_KINDS: u8 = 0;
+/// The second byte of such a key is its database. From this one on, all keys of a database have one key hash.
+#[doc(hidden)]
+pub const FIRST_UNSHARDED_DATABASE: u8 = 16;
 /// The kind of a counter.
 pub const COUNTER: u8 = 3;
 /// With more sums, a counter adds those to its start that all members know.

@@ -21,7 +21,7 @@ use self::content::Content;
 pub use self::content::KeyValue;
 pub use self::eviction::Eviction;
 use self::eviction::Uses;
-pub(crate) use self::eviction::{EVICTED_FOR, EVICTED_IN_CROWD_FOR, Evictions, Victim};
+pub(crate) use self::eviction::{EVICTED_FOR, EVICTED_IN_CROWD_FOR, Evictions, Victim, is_never_evicted};
 pub(crate) use self::expiry::SectionId;
 pub(crate) use self::followers::{Base, Lacked};
 use self::group::Group;
@@ -31,6 +31,8 @@ pub(crate) use self::open::{Assembled, Edited};
 pub use self::ranks::rank_of;
 #[cfg(feature = "store")]
 pub(crate) use self::repacking::RepackCursor;
+#[doc(hidden)]
+pub use self::snapshots::SNAPSHOT_KEPT_FOR;
 pub(crate) use self::sums::Room;
 use self::sums::Sums;
 use super::budget::{Budget, ENTRY_BYTES, Level, allocated};
@@ -51,6 +53,7 @@ mod ranks;
 mod repacking;
 mod saving;
 mod sections;
+mod snapshots;
 mod staging;
 mod sums;
 

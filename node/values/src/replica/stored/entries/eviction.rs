@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::group::Group;
 use super::sections::Section;
 use super::{Entries, Entry, NEVER};
+use crate::replica::stored::counter::{FIRST_UNSHARDED_DATABASE, KEYS_WITH_KINDS};
 
 /// How many values are compared at least, and how many entries are looked at for them once there is one.
 const SAMPLE: usize = 32;
@@ -57,6 +58,11 @@ impl Uses {
     }
 }
 
+/// The unsharded databases are for queues, whose keys depend on each other.
+pub(crate) fn is_never_evicted(key: &[u8]) -> bool {
+    matches!(key, [KEYS_WITH_KINDS, database, ..] if *database >= FIRST_UNSHARDED_DATABASE)
+}
+
 /// What a search for a value to remove has found.
 pub(crate) enum Victim<'a> {
     Found(&'a Entry),
@@ -90,11 +96,16 @@ impl Entries {
         for _ in 0..self.groups.len() {
             *cursor = (*cursor + 1) % self.groups.len();
             let group = &self.groups[*cursor];
+            let mut kept = 0;
             for (sampled, entry) in sample(group, policy, stamp).enumerate() {
-                if seen > 0 && sampled >= LOOKED_AT_MAX {
+                if seen > 0 && sampled >= LOOKED_AT_MAX || kept >= LOOKED_AT_MAX {
                     break;
                 }
                 if !may_go(entry) {
+                    continue;
+                }
+                if is_never_evicted(entry.content.key()) {
+                    kept += 1;
                     continue;
                 }
                 seen += 1;
@@ -103,12 +114,12 @@ impl Entries {
                 }
                 own += usize::from(best.is_some());
             }
-            looked_at += group.entries.len();
+            looked_at += if kept > 0 { 0 } else { group.entries.len() };
             if own >= SAMPLE || seen == candidates || seen > 0 && looked_at >= LOOKED_AT_MAX {
                 break;
             }
         }
-        best.map_or(Victim::OfOthers, Victim::Found)
+        best.map_or(if seen > 0 { Victim::OfOthers } else { Victim::None }, Victim::Found)
     }
 }
 

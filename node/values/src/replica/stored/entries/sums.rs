@@ -1,6 +1,7 @@
 //! What all entries add up to, and whether more of them fit.
 
 use super::census::Census;
+use super::snapshots::Snapshots;
 use super::{Entries, Entry, KeyValue, NEVER};
 use crate::replica::stored::budget::{ENTRY_BYTES, Level};
 
@@ -48,6 +49,7 @@ pub(crate) struct Sums {
     pub(super) freed_memory: usize,
     /// `None` until a client asks for the number of keys.
     pub(super) census: Option<Box<Census>>,
+    pub(super) snapshots: Snapshots,
 }
 
 impl Sums {
@@ -66,6 +68,9 @@ impl Sums {
         }
         if let Some(census) = &mut self.census {
             census.count(entry, by);
+        }
+        if by < 0 {
+            self.snapshots.preserve(entry);
         }
     }
 
