@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::Either;
 use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Instant, Rng};
 use swimring_runtime::calls::CALL_TIMEOUT_MAX;
@@ -32,6 +33,7 @@ use crate::signals::{Consumers, held};
 
 mod program;
 mod running;
+mod several;
 mod turns;
 mod workspace;
 
@@ -94,6 +96,21 @@ enum Commit {
     Conflict,
 }
 
+/// A program that has its replies, which still wait for the copies.
+struct Finished {
+    /// The encoded [`BatchReplies`].
+    answer: Bytes,
+    copied: Copied,
+    /// What its scripts publish.
+    messages: Vec<Message>,
+}
+
+impl Finished {
+    fn without_messages(answer: Bytes, copied: Copied) -> Self {
+        Self { answer, copied, messages: Vec::new() }
+    }
+}
+
 impl Runner {
     pub(super) fn new(store: Store, common: &Common) -> Self {
         Self {
@@ -113,9 +130,16 @@ impl Runner {
         seeds.get_or_insert_with(|| Rng::new(first_seed())).next_u64()
     }
 
+    fn first_attempt(&self, program: &Program) -> Attempt {
+        let is_long = program.scripts().any(|script| script.text.len() > QUICK_TEXT_BYTES_MAX);
+        let tier = if is_long { Tier::Background } else { Tier::Quick };
+        Attempt { tier, seed: self.draw_seed(), refused: OrderedMap::new() }
+    }
+
     /// Returns the encoded [`BatchReplies`]. The messages of scripts are sent once the changes are stored.
     pub(super) async fn run(self: &Arc<Self>, program: Program) -> Result<Step<Bytes>, HandlerError> {
-        let Step::Done((answer, copied, messages)) = self.run_until_stored(&Arc::new(program)).await? else {
+        program.count_in_load(&self.store);
+        let Step::Done(Finished { answer, copied, messages }) = self.run_until_stored(&Arc::new(program)).await? else {
             return Ok(Step::Elsewhere);
         };
         finish(&self.store, &self.channels, copied, messages).await?;
@@ -123,13 +147,9 @@ impl Runner {
         Ok(Step::Done(self.parcels.wrap(&calls, answer)))
     }
 
-    async fn run_until_stored(
-        self: &Arc<Self>,
-        program: &Arc<Program>,
-    ) -> Result<Step<(Bytes, Copied, Vec<Message>)>, HandlerError> {
-        let is_long = program.scripts().any(|script| script.text.len() > QUICK_TEXT_BYTES_MAX);
-        let tier = if is_long { Tier::Background } else { Tier::Quick };
-        let mut attempt = Attempt { tier, seed: self.draw_seed(), refused: OrderedMap::new() };
+    async fn run_until_stored(self: &Arc<Self>, program: &Arc<Program>) -> Result<Step<Finished>, HandlerError> {
+        let mut attempt = self.first_attempt(program);
+        let first_tier = attempt.tier;
         // Scripts without keys share one key hash, and have nothing to do with each other.
         let has_keys = program.database >= DATABASES || program.scripts().any(|script| !script.keys.is_empty());
         let _turn = if has_keys { Some(self.turns.take(program.request.hash).await) } else { None };
@@ -149,7 +169,7 @@ impl Runner {
                 biased;
                 done = self.run_once(program, &attempt, mode) => done.ok_or(FAILED)?,
                 refusal = self.refuse_at_deadline(program), if attempt.tier == Tier::Longest => {
-                    return Ok(Step::Done((refusal, Copied::default(), Vec::new())));
+                    return Ok(Step::Done(Finished::without_messages(refusal, Copied::default())));
                 }
             };
             if let (Ending::Refused { is_cut_off: true, .. }, Some(next)) = (&done.ending, attempt.tier.next()) {
@@ -160,13 +180,15 @@ impl Runner {
                 return Ok(Step::Elsewhere);
             };
             match (commit, done.ending) {
-                (Commit::Instead(replies), _) => return Ok(Step::Done((encode(&replies), copied, Vec::new()))),
+                (Commit::Instead(replies), _) => {
+                    return Ok(Step::Done(Finished::without_messages(encode(&replies), copied)));
+                }
                 (Commit::Stored, Ending::Answer(answer, messages)) => {
-                    return Ok(Step::Done((answer, copied, messages)));
+                    return Ok(Step::Done(Finished { answer, copied, messages }));
                 }
                 (Commit::Stored, Ending::Refused { step, error, .. }) => {
                     attempt.refused.insert(step, error);
-                    attempt.tier = tier;
+                    attempt.tier = first_tier;
                 }
                 (Commit::Conflict, _) => has_conflicted = true,
             }
@@ -216,7 +238,7 @@ impl Runner {
     }
 
     /// Also needed without changes: the run has read its keys one after another, perhaps before this node served them.
-    async fn commit(&self, program: &Program, mode: Mode, done: &RunResult) -> Step<(Commit, Copied)> {
+    fn try_commit(&self, program: &Program, mode: Mode, done: &RunResult) -> Result<(Commit, Copied), Retry> {
         let watched = program.watched.iter().map(|(key, _)| stored_key(program.database, key));
         let others = Vec::from_iter(watched.chain(program.ticket.map(|ticket| ticket.id.key(program.request.hash))));
         let names = Vec::from_iter(done.transaction.names().chain(others.iter().map(Vec::as_slice)));
@@ -224,7 +246,11 @@ impl Runner {
             let is_held = program.is_early && self.is_signal(now, program, done);
             store(replica, now, program, done, self.store.copies(), is_held)
         };
-        match self.store.attempt(&program.request, &names, mode, commit) {
+        self.store.attempt(&program.request, &names, mode, commit)
+    }
+
+    async fn commit(&self, program: &Program, mode: Mode, done: &RunResult) -> Step<(Commit, Copied)> {
+        match self.try_commit(program, mode, done) {
             Ok(done) => return Step::Done(done),
             Err(Retry::Elsewhere) => return Step::Elsewhere,
             Err(Retry::Waiting(free)) => _ = free.await,
@@ -290,18 +316,16 @@ pub(crate) async fn check(text: Bytes) -> Result<(), Reply> {
 }
 
 /// Waits until the changes have their copies, and sends the messages then, even if the client does not wait any longer.
-async fn finish(
+fn finish(
     store: &Store,
     channels: &Arc<Channels>,
     copied: Copied,
     messages: Vec<Message>,
-) -> Result<(), HandlerError> {
-    let channels = Arc::clone(channels);
+) -> impl Future<Output = Result<(), HandlerError>> + use<> {
     let copied = copied.wait();
-    if messages.is_empty() {
-        return copied.await;
-    }
-    let Some(calls) = store.calls() else { return copied.await };
+    let calls = if messages.is_empty() { None } else { store.calls() };
+    let Some(calls) = calls else { return Either::Left(copied) };
+    let channels = Arc::clone(channels);
     let runtime = calls.runtime().clone();
     let sent = runtime.spawn(async move {
         tokio::time::timeout(CALL_TIMEOUT_MAX, copied).await.unwrap_or(Err(HandlerError::Unknown))?;
@@ -310,5 +334,5 @@ async fn finish(
         }
         Ok(())
     });
-    sent.await.unwrap_or(Err(HandlerError::Unknown))
+    Either::Right(async { sent.await.unwrap_or(Err(HandlerError::Unknown)) })
 }

@@ -57,42 +57,54 @@ impl<'a> Batch<'a> {
     /// Encodes the batch with this node's time of day. The owner judges absolute times by that, so its own clock may be wrong.
     /// An owner with 0.1.1 uses its own clock.
     pub fn encode(&self, clock: &Clock) -> Bytes {
-        self.encode_with(clock, &[], false)
+        self.encode_with(clock, &[], false, &[])
     }
 
     /// `is_early`: see [`signals`](crate::signals).
-    pub(crate) fn encode_with(&self, clock: &Clock, tickets: &[(usize, Ticket)], is_early: bool) -> Bytes {
+    pub(crate) fn encode_with(
+        &self,
+        clock: &Clock,
+        tickets: &[(usize, Ticket)],
+        is_early: bool,
+        further_programs: &[ProgramStart<'_>],
+    ) -> Bytes {
         let bytes = self.commands.iter().flatten().map(|argument| argument.0.len()).sum();
         let mut body = encode_long(&(self, Some(unix_ms(clock))), self.commands.len(), bytes);
-        if !tickets.is_empty() || is_early {
+        let has_latest_fields = is_early || !further_programs.is_empty();
+        if !tickets.is_empty() || has_latest_fields {
             let further_clients: &[usize] = &[];
             codec::encode(&(further_clients, tickets), &mut body);
         }
-        if is_early {
-            codec::encode(&is_early, &mut body);
+        if has_latest_fields {
+            codec::encode(&(is_early, further_programs), &mut body);
         }
         body.into()
     }
 }
 
+/// The position in a batch at which the [`Program`] of another key hash begins, and its routing key.
+pub(crate) type ProgramStart<'a> = (usize, Slice<'a>);
+
 /// A [`Batch`] as it arrives at the owner, with the fields that later releases have appended.
 #[derive(PartialEq, Debug)]
-struct ReceivedBatch<'a> {
-    batch: Batch<'a>,
+pub(crate) struct ReceivedBatch<'a> {
+    pub(crate) batch: Batch<'a>,
     /// The time of day at the client's node. 0.1.1 sends none.
     unix_ms: Option<i64>,
-    senders: Senders,
+    pub(crate) senders: Senders,
+    /// Since 0.1.6.
+    pub(crate) further_programs: Vec<ProgramStart<'a>>,
 }
 
 /// Whose commands a batch has.
 #[derive(PartialEq, Debug, Default)]
-struct Senders {
+pub(crate) struct Senders {
     /// In a `SharedBatch`, the positions at which the commands of another client begin.
     further_clients: Vec<usize>,
     /// Since 0.1.5.
     tickets: Tickets,
     /// Since 0.1.6. Earlier writes of the connection have not ended, so [signals](crate::signals) must not run.
-    is_early: bool,
+    pub(crate) is_early: bool,
 }
 
 impl Senders {
@@ -100,7 +112,7 @@ impl Senders {
         !self.further_clients.is_empty()
     }
 
-    fn ticket_at(&self, position: usize) -> Option<Ticket> {
+    pub(crate) fn ticket_at(&self, position: usize) -> Option<Ticket> {
         self.tickets.binary_search_by_key(&position, |(at, _)| *at).ok().map(|found| self.tickets[found].1)
     }
 }
@@ -112,21 +124,22 @@ impl<'a> ReceivedBatch<'a> {
         let further_clients = codec::decode_appended(&mut rest);
         let tickets = codec::decode_appended(&mut rest);
         let is_early = codec::decode_appended(&mut rest);
-        Ok(Self { batch, unix_ms, senders: Senders { further_clients, tickets, is_early } })
+        let (further_programs, _) = codec::decode_long_prefix(rest).unwrap_or_default();
+        Ok(Self { batch, unix_ms, senders: Senders { further_clients, tickets, is_early }, further_programs })
     }
 }
 
 /// The replies to a [`Batch`]. `None`: nothing has run, because a watched key has changed.
 ///
 /// A command without a reply has not run: this node does not serve its key, a script or a rename has reserved the key, or the
-/// batch has reached a limit. The first command always has a reply, except in a `SharedBatch`. If there are no replies at
+/// batch has reached a limit. The first command always has a reply, except in a `SharedBatch` and among several programs. If there are no replies at
 /// all, the owner needs the text of a script.
 pub type BatchReplies = Option<Vec<Option<Reply>>>;
 
 /// Soft limits for one batch: commands, bytes of replies, and bytes of values read and written. Beyond them, only the
 /// commands at the current key hash still run.
 pub(crate) const COMMANDS_MAX: usize = 256;
-const ANSWER_BYTES_MAX: usize = 1 << 20;
+pub(crate) const ANSWER_BYTES_MAX: usize = 1 << 20;
 const WORK_BYTES_MAX: usize = 16 << 20;
 /// Hard limits for the commands at one key hash. They hold the store's lock, so the rest fails with `TRYAGAIN`.
 pub(crate) const TOGETHER_ANSWER_BYTES_MAX: usize = 64 << 20;
@@ -142,21 +155,16 @@ pub(crate) fn service(store: Store, common: &Common) -> Entry {
         let store = store.clone();
         let runner = Arc::clone(&runner);
         async move {
-            let ReceivedBatch { batch, unix_ms, senders } = ReceivedBatch::decode(&request.body)?;
+            let received = ReceivedBatch::decode(&request.body)?;
+            let ReceivedBatch { batch, unix_ms, senders, .. } = &received;
             let unix_ms = unix_ms.or_else(|| unix_ms_of(&store)).ok_or("the node has ended")?;
             if batch.commands.is_empty() || batch.commands.iter().any(|command| command.len() < 2) {
                 return Err("there is no key".into());
             }
-            let step = if !senders.are_several() && Program::is_needed_for(&batch) {
-                let Some(mut program) = Program::of(&batch, unix_ms, senders.ticket_at(0), &request, &runner.scripts)
-                else {
-                    return Ok(encode(&BatchReplies::Some(Vec::new())));
-                };
-                program.is_early = senders.is_early;
-                count_steps(&store, &program, batch.database);
-                Box::pin(runner.run(program)).await?
+            let step = if !senders.are_several() && Program::is_needed_for(batch) {
+                Box::pin(run_programs(&store, &runner, &request, &received, unix_ms)).await?
             } else {
-                run_batch(&store, &runner, &request, &batch, unix_ms, &senders).await?
+                run_batch(&store, &runner, &request, batch, unix_ms, senders).await?
             };
             match step {
                 Step::Done(answers) => Ok(answers),
@@ -168,11 +176,21 @@ pub(crate) fn service(store: Store, common: &Common) -> Entry {
     Entry::built_in(answer).quick().uncounted()
 }
 
-fn count_steps(store: &Store, program: &Program, database: u8) {
-    let Some(calls) = store.calls() else { return };
-    let mut served = calls.served_counter();
-    for key in program.main_keys() {
-        served.count(key, || label(database));
+/// Runs scripts, and the commands at their key hashes. Returns their encoded [`BatchReplies`] once the copies exist.
+async fn run_programs(
+    store: &Store,
+    runner: &Arc<Runner>,
+    request: &Request,
+    received: &ReceivedBatch<'_>,
+    unix_ms: i64,
+) -> Result<Step<Bytes>, HandlerError> {
+    let calls = store.calls().ok_or("the node has ended")?;
+    let Some(programs) = Program::all_of(received, unix_ms, request, &calls, &runner.scripts) else {
+        return Ok(Step::Done(encode(&BatchReplies::Some(Vec::new()))));
+    };
+    match <[Program; 1]>::try_from(programs) {
+        Ok([only]) => runner.run(only).await,
+        Err(several) => runner.run_several(&several).await.map(Step::Done),
     }
 }
 
@@ -187,7 +205,7 @@ pub(crate) fn common_commands(store: &Store) -> Since {
 }
 
 /// What operators see as the service of a hot key.
-fn label(database: u8) -> String {
+pub(crate) fn label(database: u8) -> String {
     if database == 0 { "redis".into() } else { format!("redis {database}") }
 }
 
@@ -480,6 +498,8 @@ mod tests {
         assert_eq!(bytes.each_ref().map(hex), GOLDEN);
         let early = [&*bytes[0], &[0, 0, 1]].concat();
         assert!(ReceivedBatch::decode(&early).unwrap().senders.is_early);
+        let two_programs = [&*bytes[0], &[0, 0, 0], &[1, 1, 1, b't']].concat();
+        assert_eq!(ReceivedBatch::decode(&two_programs).unwrap().further_programs, [(1, Slice(b"t"))]);
         assert_eq!(*encode(&held()), [9, 0]);
     }
 

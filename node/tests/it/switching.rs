@@ -88,6 +88,28 @@ fn a_deep_pipeline_of_all_kinds_keeps_the_order_of_each_key_and_of_its_messages(
 }
 
 #[test]
+fn scripts_on_many_keys_each_run_once_beside_one_that_is_slow_and_one_that_fails() {
+    const KEYS: usize = 500;
+    let testbed = Testbed::new();
+    let [a, _b] = testbed.cluster(REDIS);
+    let mut commands = String::new();
+    let mut expected = Vec::new();
+    for key in 0..KEYS {
+        let (before, after) = match key {
+            100 => ("for i = 1, 3e6 do end", ""),
+            200 => ("", "and redis.error_reply('REFUSED')"),
+            _ => ("", ""),
+        };
+        commands +=
+            &format!("EVAL \"{before} return redis.call('INCRBY', KEYS[1], ARGV[1]) {after}\" 1 n{key} {key}\n");
+        commands += &format!("INCR n{key}\n");
+        let reply = if after.is_empty() { format!(":{key}") } else { "-ERR REFUSED".into() };
+        expected.push(format!("{reply} :{}", key + 1));
+    }
+    assert_eq!(talk(&a, &commands), expected.join(" "));
+}
+
+#[test]
 fn a_pipeline_gets_all_its_replies_however_long_they_are_together() {
     let testbed = Testbed::new();
     let node = start_alone(&testbed);
@@ -161,7 +183,8 @@ fn a_backup_of_a_working_queue_has_each_job_once_and_can_get_another_database() 
     let is_done = AtomicBool::new(false);
     std::thread::scope(|scope| {
         scope.spawn(|| {
-            while !is_done.load(Ordering::Relaxed) && client.call(&["RPOPLPUSH", "wait", "active"]).texts().len() == 1 {
+            while !is_done.load(Ordering::Relaxed) {
+                client.call(&["RPOPLPUSH", "wait", "active"]);
             }
         });
         wait_until("the worker has begun", || talk(&b, "SELECT 16\nEXISTS active") == "+OK :1");

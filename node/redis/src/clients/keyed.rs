@@ -320,7 +320,7 @@ impl<'a> Progress<'a> {
         let is_long = pacing::weight(self.left.iter().map(|part| part.command)) + self.watched.len() > SHORT_WEIGHT_MAX;
         let mut pause = Duration::ZERO;
         while !self.left.is_empty() {
-            let mut batches = group_by_owner(redis, &std::mem::take(&mut self.left)).into_iter();
+            let mut batches = group_by_owner(redis, &std::mem::take(&mut self.left), !self.is_retry).into_iter();
             while batches.len() > 0 {
                 if is_long {
                     Box::pin(self.run_step(batches.by_ref().take(BATCHES_PER_STEP).collect())).await?;

@@ -1,15 +1,19 @@
 //! A *program*: the scripts and commands of one client at one key hash that run as one atomic step.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 use swimring_membership::codec::Slice;
 use swimring_membership::ordered::OrderedMap;
+use swimring_runtime::calls::Calls;
 use swimring_runtime::service::Request;
+use swimring_values::store::Store;
 
 use crate::commands::parser;
 use crate::commands::split::Command;
 use crate::commands::table::{self, Keys};
 use crate::known_scripts::KnownScripts;
-use crate::service::{Batch, Ticket};
+use crate::service::{Batch, ReceivedBatch, Ticket, label};
 
 pub(crate) struct Program {
     pub(super) database: u8,
@@ -20,7 +24,7 @@ pub(crate) struct Program {
     pub(super) watched: Vec<(Bytes, u64)>,
     pub(super) ticket: Option<Ticket>,
     /// Whether it must not run if it turns out to be a [signal](crate::signals).
-    pub(crate) is_early: bool,
+    pub(super) is_early: bool,
     pub(super) steps: Vec<ProgramStep>,
 }
 
@@ -42,19 +46,42 @@ impl Program {
         specs.any(|spec| spec.keys == Keys::Script)
     }
 
-    /// `None` if this node does not know one of its scripts.
-    pub(crate) fn of(
-        batch: &Batch<'_>,
+    /// One for each key hash of a batch. `None` if this node does not know one of their scripts.
+    pub(crate) fn all_of(
+        received: &ReceivedBatch<'_>,
         unix_ms: i64,
-        ticket: Option<Ticket>,
         request: &Request,
+        calls: &Calls,
+        known: &KnownScripts,
+    ) -> Option<Vec<Self>> {
+        let mut programs = Vec::with_capacity(1 + received.further_programs.len());
+        let mut next_request = request.clone();
+        let mut start = 0;
+        for (end, Slice(tag)) in &received.further_programs {
+            programs.push(Self::of(received, start..*end, unix_ms, next_request, known)?);
+            next_request = request.clone();
+            next_request.key = request.body.slice_ref(tag);
+            next_request.hash = calls.hash(tag);
+            start = *end;
+        }
+        programs.push(Self::of(received, start..received.batch.commands.len(), unix_ms, next_request, known)?);
+        Some(programs)
+    }
+
+    fn of(
+        ReceivedBatch { batch, senders, .. }: &ReceivedBatch<'_>,
+        positions: Range<usize>,
+        unix_ms: i64,
+        request: Request,
         known: &KnownScripts,
     ) -> Option<Self> {
+        let ticket = senders.ticket_at(positions.start);
+        let commands = batch.commands.get(positions)?;
         let share = |argument: &Slice<'_>| request.body.slice_ref(argument.0);
         // The node may forget its scripts at any time.
         let mut texts: OrderedMap<Bytes, Bytes> = OrderedMap::new();
-        let mut steps = Vec::with_capacity(batch.commands.len());
-        for command in &batch.commands {
+        let mut steps = Vec::with_capacity(commands.len());
+        for command in commands {
             let text = match &**command {
                 [Slice(b"EVAL" | b"EVAL_RO"), text, ..] => {
                     texts.insert(known.add(&share(text)).into(), share(text));
@@ -78,16 +105,23 @@ impl Program {
             }));
         }
         let watched = batch.watched.iter().map(|(key, version)| (share(key), *version)).collect();
-        let request = request.clone();
-        Some(Self { database: batch.database, unix_ms, request, watched, ticket, is_early: false, steps })
+        Some(Self { database: batch.database, unix_ms, request, watched, ticket, is_early: senders.is_early, steps })
     }
 
     pub(super) fn scripts(&self) -> impl Iterator<Item = &Script> {
         self.steps.iter().filter_map(|step| if let ProgramStep::Script(script) = step { Some(script) } else { None })
     }
 
+    pub(super) fn count_in_load(&self, store: &Store) {
+        let Some(calls) = store.calls() else { return };
+        let mut served = calls.served_counter();
+        for key in self.main_keys() {
+            served.count(key, || label(self.database));
+        }
+    }
+
     /// For each step, the key that stands for it in the node's load: its first one, or else its tag.
-    pub(crate) fn main_keys(&self) -> impl Iterator<Item = &Bytes> {
+    fn main_keys(&self) -> impl Iterator<Item = &Bytes> {
         let first_keys = self.steps.iter().map(|step| match step {
             ProgramStep::Script(script) => script.keys.iter().find(|key| !key.is_empty()),
             ProgramStep::Command(command) => {

@@ -23,6 +23,14 @@ struct Queues {
 impl Turns {
     /// The turn ends when the guard is dropped.
     pub(super) fn take(&self, key_hash: KeyHash) -> impl Future<Output = OwnedMutexGuard<()>> + use<> {
+        self.queue_of(key_hash).lock_owned()
+    }
+
+    pub(super) fn take_if_free(&self, key_hash: KeyHash) -> Option<OwnedMutexGuard<()>> {
+        self.queue_of(key_hash).try_lock_owned().ok()
+    }
+
+    fn queue_of(&self, key_hash: KeyHash) -> Arc<Mutex<()>> {
         let mut queues = self.0.lock();
         if queues.all.len() > QUEUES_KEPT_MIN + 2 * queues.kept {
             queues.all.retain(|_, queue| queue.strong_count() > 0);
@@ -31,6 +39,6 @@ impl Turns {
         let held = queues.all.entry(key_hash).or_default();
         let queue = held.upgrade().unwrap_or_default();
         *held = Arc::downgrade(&queue);
-        queue.lock_owned()
+        queue
     }
 }

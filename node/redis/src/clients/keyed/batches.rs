@@ -12,7 +12,7 @@ use crate::clients::repeating::Repetition;
 use crate::clients::sharing::{self, Route};
 use crate::commands::split::Command;
 use crate::node::Redis;
-use crate::service::{Batch, BatchReplies, COMMANDS_MAX, Tickets};
+use crate::service::{Batch, BatchReplies, COMMANDS_MAX, ProgramStart, Tickets};
 
 /// Soft limit for one batch, like [`COMMANDS_MAX`]. Beyond it, only commands at the same key hash are added.
 const BATCH_BYTES_MAX: usize = 1 << 20;
@@ -49,13 +49,14 @@ impl<'a> Part<'a> {
 pub(super) struct OwnerBatch<'a> {
     pub(super) owner: Option<NodeId>,
     pub(super) parts: Vec<Part<'a>>,
-    /// Whether it runs in a workspace, as scripts do. It has only one key hash then.
+    /// Whether the commands of each key hash run in a workspace, as scripts do.
     is_program: bool,
     bytes: usize,
 }
 
-/// Those at one key hash stay in one batch.
-pub(super) fn group_by_owner<'a>(redis: &Redis, parts: &[Part<'a>]) -> Vec<OwnerBatch<'a>> {
+/// Those at one key hash stay in one batch. Without `may_share`, each program gets a batch of its own, in which it may wait.
+pub(super) fn group_by_owner<'a>(redis: &Redis, parts: &[Part<'a>], may_share: bool) -> Vec<OwnerBatch<'a>> {
+    let joins_programs = may_share && redis.has_patches();
     let view = redis.host().view();
     let mut batches: Vec<OwnerBatch<'a>> = Vec::new();
     // The position of each owner's last batch.
@@ -63,8 +64,8 @@ pub(super) fn group_by_owner<'a>(redis: &Redis, parts: &[Part<'a>]) -> Vec<Owner
     for together in parts.chunk_by(Part::is_beside) {
         let owner = view.value_ring().owner(together[0].key_hash).ok();
         let is_program = together.iter().any(|part| part.of.step.is_some());
-        let at = last_batches.entry((owner, together[0].is_early)).or_insert(batches.len());
-        if is_program || batches.get(*at).is_none_or(OwnerBatch::is_full) {
+        let at = last_batches.entry((owner, together[0].is_early, is_program)).or_insert(batches.len());
+        if is_program && !joins_programs || batches.get(*at).is_none_or(OwnerBatch::is_full) {
             *at = batches.len();
             batches.push(OwnerBatch { owner, parts: Vec::new(), is_program, bytes: 0 });
         }
@@ -77,7 +78,7 @@ pub(super) fn group_by_owner<'a>(redis: &Redis, parts: &[Part<'a>]) -> Vec<Owner
 
 impl<'a> OwnerBatch<'a> {
     fn is_full(&self) -> bool {
-        self.is_program || self.parts.len() >= COMMANDS_MAX || self.bytes >= BATCH_BYTES_MAX
+        self.parts.len() >= COMMANDS_MAX || self.bytes >= BATCH_BYTES_MAX
     }
 
     fn is_read(&self) -> bool {
@@ -97,9 +98,24 @@ impl<'a> OwnerBatch<'a> {
         self.is_program || self.is_early() || self.parts.iter().any(|part| part.repetition != Repetition::Never)
     }
 
+    /// The position of the first command at each key hash.
+    fn starts(&self) -> impl Iterator<Item = usize> {
+        (0..self.parts.len()).filter(|at| *at == 0 || !self.parts[at - 1].is_beside(&self.parts[*at]))
+    }
+
     fn tickets(&self) -> Tickets {
-        let firsts = (0..self.parts.len()).filter(|at| *at == 0 || !self.parts[at - 1].is_beside(&self.parts[*at]));
-        firsts.filter_map(|at| Some((at, self.parts[at].repetition.ticket()?))).collect()
+        self.starts().filter_map(|at| Some((at, self.parts[at].repetition.ticket()?))).collect()
+    }
+
+    fn routing_key(&self, database: u8, at: usize) -> &'a [u8] {
+        self.parts[at].of.routing_key(database, self.parts[at].command)
+    }
+
+    fn further_programs(&self, database: u8) -> Vec<ProgramStart<'a>> {
+        if !self.is_program {
+            return Vec::new();
+        }
+        self.starts().skip(1).map(|at| (at, Slice(self.routing_key(database, at)))).collect()
     }
 
     /// Sends it in a call that it shares with other clients if possible, and otherwise in one of its own.
@@ -117,15 +133,18 @@ impl<'a> OwnerBatch<'a> {
         }
         let batch = batch_of(database, watched, self.parts.iter().map(|part| part.command));
         let replies = Box::pin(self.send_alone(redis, batch)).await?;
+        let has_several_programs = self.is_program && self.starts().nth(1).is_some();
         // Without the first answer, asking again could continue forever.
-        let is_valid = replies.as_ref().is_none_or(|replies| replies.first().is_some_and(Option::is_some));
+        let is_valid =
+            has_several_programs || replies.as_ref().is_none_or(|replies| replies.first().is_some_and(Option::is_some));
         if is_valid { Ok(replies) } else { Err(Failure::other_release()) }
     }
 
     async fn send_alone<'b>(&'b self, redis: &Redis, mut batch: Batch<'b>) -> Result<BatchReplies, Failure> {
-        let tag = Bytes::copy_from_slice(self.parts[0].of.routing_key(batch.database, self.parts[0].command));
+        let tag = Bytes::copy_from_slice(self.routing_key(batch.database, 0));
+        let further_programs = self.further_programs(batch.database);
         let send = |batch: &Batch<'_>| {
-            let body = batch.encode_with(&redis.calls().clock, &self.tickets(), self.is_early());
+            let body = batch.encode_with(&redis.calls().clock, &self.tickets(), self.is_early(), &further_programs);
             call(redis.calls(), tag.clone(), body, self.is_read())
         };
         if redis.has_queues() {
