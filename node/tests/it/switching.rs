@@ -197,4 +197,7 @@ fn a_backup_of_a_working_queue_has_each_job_once_and_can_get_another_database() 
     let count = "return {redis.call('LLEN', 'wait') + redis.call('LLEN', 'active'), redis.call('STRLEN', 'job2999')}";
     assert_eq!(talk(&a, &format!("SELECT 17\nEVAL \"{count}\" 0")), format!("+OK *2 :{JOBS} :1000"));
     assert_fails(&a.run(&["data", "export", &file, "--database", "16=17"]), 2, "would mix two databases");
+    let warnings = a.run(&["data", "export", &file, "--database", "25=0"]).stderr;
+    let warnings = String::from_utf8_lossy(&warnings);
+    assert!(warnings.contains("25 has no keys") && warnings.contains("17 keeps its number"), "{warnings}");
 }

@@ -60,6 +60,8 @@ pub(super) async fn run(source: Source<'_>, renumbering: &Renumbering, file: &Pa
             renamed.map_err(|Failure(code, why)| Failure(code, format!("{} was not written: {why}", file.display())))?
         }
     };
+    renumbering.warn_of_unused();
+    renumbering.warn_of_unsharded();
     let Exported { redis_keys, other_values } = exported;
     let summary = if json {
         serde_json::json!(exported).to_string()

@@ -49,6 +49,7 @@ pub(super) async fn run(
         let stored = import.tally.imported;
         return Err(Failure(code, format!("{why}. The import has stopped; at least {stored} values were stored")));
     }
+    renumbering.warn_of_unused();
     if json {
         outln!("{}", import.tally.json());
     } else {
