@@ -21,6 +21,7 @@ use crate::telemetry::event_log::EventLog;
 use crate::telemetry::write_timer::WriteTimer;
 use crate::transport::system::{StateDirectory, System};
 
+mod checksum;
 mod writer;
 
 /// How far the stored fence is ahead of the current one. A larger value means fewer writes, and a larger jump at a
@@ -95,6 +96,9 @@ impl State {
     pub(crate) fn open(system: &Arc<dyn System>, path: &Path, id: NodeId, log: EventLog) -> io::Result<(Self, Found)> {
         let directory = system.state(path)?;
         let (mut stored, found) = match directory.read(FILE) {
+            Ok(bytes) if checksum::is_wrong(&bytes) => {
+                (Stored::default(), Found::Unusable("its checksum is wrong".into()))
+            }
             Ok(bytes) => match serde_json::from_slice::<Stored>(&bytes) {
                 Ok(stored) if stored.id == id.to_string() => (stored, Found::Kept),
                 Ok(_) => (Stored::default(), Found::Unusable("it belongs to another node".into())),
@@ -240,7 +244,8 @@ impl State {
 }
 
 fn write(directory: &dyn StateDirectory, stored: &Stored) -> io::Result<()> {
-    directory.replace(FILE, &serde_json::to_vec(stored).map_err(io::Error::other)?)
+    let object = serde_json::to_vec(stored).map_err(io::Error::other)?;
+    directory.replace(FILE, &checksum::add(&object))
 }
 
 #[cfg(test)]
@@ -369,6 +374,18 @@ mod tests {
         state.store_contacts(std::iter::empty(), 0);
         drop(state);
         assert_eq!(open(&directory, ID).unwrap().0.boot(), 8);
+        fs::remove_dir_all(directory).unwrap();
+    }
+
+    #[test]
+    fn a_file_with_a_wrong_digit_counts_as_lost() {
+        let directory = directory("flipped");
+        drop(open(&directory, ID).unwrap());
+        let path = directory.join("state.json");
+        fs::write(&path, fs::read_to_string(&path).unwrap().replace(r#""boot":1"#, r#""boot":3"#)).unwrap();
+        let (state, found) = open(&directory, ID).unwrap();
+        assert!(matches!(found, Found::Unusable(_)) && state.boot() == 1);
+        drop(state);
         fs::remove_dir_all(directory).unwrap();
     }
 
