@@ -87,6 +87,10 @@ impl Membership {
         present.all(|(_, member)| member.record.formats().contains(Formats::QUICK_REMOVAL))
     }
 
+    pub(super) fn expects_leases(&self) -> bool {
+        !self.leases.length.is_zero()
+    }
+
     /// For how long a member stays a suspect, whatever the evidence.
     pub(super) fn removal_delay(&self) -> Duration {
         let floor = if self.leases.enforces_floor { self.config.suspicion_floor } else { Duration::ZERO };

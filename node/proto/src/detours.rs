@@ -12,8 +12,11 @@ use std::time::Duration;
 
 use swimring_membership::{Instant, Membership};
 
+use self::searches::Searches;
+
 pub mod packet;
 pub mod parts;
+pub mod searches;
 
 /// How long a node answers through the relay through which it was last asked.
 const ANSWERED_FOR: Duration = Duration::from_secs(3);
@@ -43,6 +46,8 @@ pub struct Detours {
     found: BTreeMap<SocketAddr, SocketAddr>,
     /// The relay through which each node was last heard, and when.
     heard: BTreeMap<SocketAddr, (SocketAddr, Instant)>,
+    /// For the members of which only the port for calls does not answer.
+    searches: Searches,
     /// A token bucket: the bytes that this node could still relay at `refilled_at`.
     relay_bytes_left: u64,
     refilled_at: Instant,
@@ -64,12 +69,17 @@ impl Detours {
 
     /// Whether no packet takes a detour now.
     pub fn is_empty(&self) -> bool {
-        self.found.is_empty() && self.heard.is_empty()
+        self.found.is_empty() && self.heard.is_empty() && self.searches.is_empty()
+    }
+
+    pub fn searches(&mut self) -> &mut Searches {
+        &mut self.searches
     }
 
     /// The detour of a packet to this address. `None` if it goes directly.
     pub fn of(&mut self, now: Instant, to: SocketAddr) -> Option<Detour> {
-        let found = self.found.get(&to).map(|relay| Detour { relay: *relay, is_answer: false });
+        let relay = self.found.get(&to).copied().or(self.searches.relay_to(to));
+        let found = relay.map(|relay| Detour { relay, is_answer: false });
         match self.heard.get(&to) {
             Some((relay, at)) if now.since(*at) <= ANSWERED_FOR => {
                 Some(Detour { relay: *relay, is_answer: found.is_none() })

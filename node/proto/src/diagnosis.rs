@@ -31,8 +31,10 @@ mod network;
 mod reasons;
 mod rebalancing;
 mod releases;
+mod requests;
 mod restart;
 mod slow_disks;
+mod slow_members;
 mod survey;
 mod values;
 mod wording;
@@ -98,6 +100,7 @@ impl Survey {
         found.extend(self.unsaved_values());
         found.extend(self.slow_disks());
         found.extend(self.silence());
+        found.extend(self.slow_members());
         found.extend(self.unhealthy_applications());
         found.extend(self.refused_resets());
         found.extend(self.files_set_aside());
@@ -137,6 +140,7 @@ impl Survey {
         found.extend(self.differing_offers());
         found.extend(self.troubled_tasks());
         found.extend(self.troubled_effects());
+        found.extend(self.troubled_requests());
         found.extend(self.uneven_load());
         found.extend(self.mixed_releases());
         if let Some(at) = found.iter().position(|found| found.kind == "seed_empty") {

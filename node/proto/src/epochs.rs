@@ -274,7 +274,8 @@ pub struct StoreStatus {
     pub readiness: Readiness,
     /// The most copies that any of its values needs.
     pub wanted_copies: u8,
-    /// With up to so many copies of all values, it would refuse no write that it takes now.
+    /// With up to so many copies of all values, it would refuse no write that it takes now. Under epochs, it is lower
+    /// only while the store prefills further copies.
     pub fitting_copies: u8,
     /// The last epoch that it or its files have followed.
     pub followed: Option<EpochId>,

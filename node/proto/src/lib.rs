@@ -57,6 +57,8 @@ pub mod rebalancing;
 #[doc(hidden)]
 pub mod report;
 #[doc(hidden)]
+pub mod requests;
+#[doc(hidden)]
 pub mod reserve;
 #[doc(hidden)]
 pub mod response_times;
@@ -70,6 +72,8 @@ mod testing;
 pub mod timebase;
 pub mod transient_owners;
 pub mod view;
+#[doc(hidden)]
+pub mod waits;
 #[doc(hidden)]
 pub mod winding_down;
 #[doc(hidden)]

@@ -22,6 +22,7 @@ use super::backlog::{Backlog, Large, SOFT_LIMIT_BYTES};
 use super::breaker::ASKED_AFTER;
 use super::peers::ConnId;
 use super::timebase::Timebase;
+use crate::waits::Waits;
 
 mod attempts;
 mod connection;
@@ -94,6 +95,7 @@ pub struct Link<T, B> {
     earliest: Option<Instant>,
     /// Steps since the invariants were last checked.
     unchecked_steps: usize,
+    waits: Waits,
 }
 
 impl<T, B: AsRef<[u8]> + Clone> Link<T, B> {
@@ -119,7 +121,13 @@ impl<T, B: AsRef<[u8]> + Clone> Link<T, B> {
             pending: OrderedMap::new(),
             earliest: None,
             unchecked_steps: 0,
+            waits: Waits::default(),
         }
+    }
+
+    #[doc(hidden)]
+    pub fn waits(&mut self) -> &mut Waits {
+        &mut self.waits
     }
 
     /// The other process.
@@ -521,6 +529,7 @@ impl<T, B: AsRef<[u8]> + Clone> Link<T, B> {
                 let clock = Instant::from_nanos(clock);
                 if sent <= now {
                     self.update_timebase(now, Timebase::measured(sent, clock, now));
+                    self.waits.note_clock_answer(sent, now);
                     if let Some(conn) = self.connection_mut(on) {
                         conn.note_answer(sent);
                     }

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use swimring_membership::Instant;
 use swimring_membership::ordered::{OrderedMap, sort_by_key};
 
-pub use self::key::SampledKey;
+pub use self::key::{SampledKey, printable};
 use self::sketch::Sketch;
 use crate::member_report::{HotKey, Load};
 

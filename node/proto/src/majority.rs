@@ -70,6 +70,8 @@ pub trait Electorate {
     fn allows_epochs(&self) -> bool;
     /// Like [`allows_epochs`](Self::allows_epochs), but only the owners have to fit.
     fn can_keep_epochs(&self) -> bool;
+    /// Whether all present members serve under an epoch with fewer copies than they want. Since 0.1.6.
+    fn can_prefill_copies(&self) -> bool;
 
     /// The members that own keys, sorted by node. Their directories are not known here.
     fn owners(&self) -> impl Iterator<Item = Owner>;

@@ -10,6 +10,8 @@ use swimring_membership::Impairment;
 use crate::majority::RefusedVoters;
 use crate::rebalancing::Rebalancing;
 use crate::report::Report;
+use crate::requests::RequestsReport;
+use crate::waits::{DiskWait, PeerWait};
 
 /// The report of one member. A new field needs a default, for the releases that lack it.
 ///
@@ -70,6 +72,18 @@ pub struct MemberReport {
     /// `None`: it runs 0.1.2 or earlier.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub load: Option<Load>,
+    /// `None`: it has answered no request recently, or runs 0.1.5 or earlier.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub requests: Option<RequestsReport>,
+    /// The members that it keeps waiting for.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub waits: Vec<PeerWait>,
+    /// `None` unless its synced writes keep waiting for its disk.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub disk_wait: Option<DiskWait>,
+    /// For each of the log entries in `basics`. Empty if it runs 0.1.5 or earlier.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub entry_parts: Vec<EntryParts>,
     /// Its directories whose writes are slow.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub slow_disks: Vec<SlowDisk>,
@@ -104,6 +118,15 @@ impl From<MemberReport> for Option<Report> {
     fn from(MemberReport { basics, asked, .. }: MemberReport) -> Self {
         Some(Report { asked: asked.into_iter().map(|(name, other)| (name, other.into())).collect(), ..basics? })
     }
+}
+
+/// What the text of a log entry was made of. Empty if that is not known.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct EntryParts {
+    pub message: String,
+    /// Names and values.
+    pub fields: Vec<(String, String)>,
 }
 
 /// The effects with one name at one member, or the messages for one method.

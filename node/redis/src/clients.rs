@@ -48,6 +48,7 @@ mod scripts;
 mod session;
 mod sets;
 pub(super) mod sharing;
+mod slow_log;
 pub(super) mod statistics;
 mod stream;
 

@@ -3,7 +3,8 @@
 use metrics::{Counter, counter};
 use swimring_runtime::telemetry::labels::LabelValues;
 use swimring_runtime::telemetry::metrics::{
-    REDIS_CLIENTS_REFUSED, REDIS_COMMANDS, REDIS_FULL, REDIS_LOGINS_FAILED, REDIS_MESSAGES_DROPPED, REDIS_REFUSED,
+    REDIS_CLIENTS_REFUSED, REDIS_COMMANDS, REDIS_ERRORS, REDIS_FULL, REDIS_LOGINS_FAILED, REDIS_MESSAGES_DROPPED,
+    REDIS_REFUSED,
 };
 
 /// The counter of all commands. The caller keeps it, to save a lookup for each command.
@@ -14,6 +15,10 @@ pub(crate) fn commands() -> Counter {
 pub(crate) fn unknown_command(name: &str) {
     static NAMES: LabelValues = LabelValues::new();
     counter!(REDIS_REFUSED, "command" => NAMES.admit(name)).increment(1);
+}
+
+pub(crate) fn errors(kind: &str) -> Counter {
+    counter!(REDIS_ERRORS, "error" => kind.to_owned())
 }
 
 pub(crate) fn login_failed() {

@@ -25,6 +25,7 @@ use crate::commands::gaps::may_be_missing;
 use crate::commands::reply::Reply;
 use crate::commands::run::full;
 use crate::commands::{DATABASES, header, stored_key};
+use crate::delays::Timing;
 use crate::known_scripts::KnownScripts;
 use crate::node::Common;
 use crate::parcels::Parcels;
@@ -139,12 +140,14 @@ impl Runner {
     /// Returns the encoded [`BatchReplies`]. The messages of scripts are sent once the changes are stored.
     pub(super) async fn run(self: &Arc<Self>, program: Program) -> Result<Step<Bytes>, HandlerError> {
         program.count_in_load(&self.store);
+        let received = program.request.received;
         let Step::Done(Finished { answer, copied, messages }) = self.run_until_stored(&Arc::new(program)).await? else {
             return Ok(Step::Elsewhere);
         };
-        finish(&self.store, &self.channels, copied, messages).await?;
         let calls = self.store.calls().ok_or("the node has ended")?;
-        Ok(Step::Done(self.parcels.wrap(&calls, answer)))
+        let timing = Timing { received, ran: calls.clock.now() };
+        finish(&self.store, &self.channels, copied, messages).await?;
+        Ok(Step::Done(self.parcels.wrap(&calls, timing.explain(&self.store, &calls, answer))))
     }
 
     async fn run_until_stored(self: &Arc<Self>, program: &Arc<Program>) -> Result<Step<Finished>, HandlerError> {

@@ -29,6 +29,7 @@ use crate::commands::run::{Database, full, is_internal};
 use crate::commands::split::Command;
 use crate::commands::table::{Since, count_keys, find};
 use crate::commands::{inline_key, routing_key};
+use crate::delays::Timing;
 use crate::node::Common;
 use crate::scripts::{Program, Runner};
 use crate::signals::{held, is_pop};
@@ -265,8 +266,10 @@ async fn run_batch(
     let Step::Done(((answers, copied), _)) = store.run(request, &[] as &[&[u8]], mode, run).await else {
         return Ok(Step::Elsewhere);
     };
+    let timing = Timing { received: request.received, ran: calls.clock.now() };
     let only_reads = || batch.commands.iter().all(|command| find(command[0].0).is_some_and(|spec| spec.is_read));
     copied.wait_or_refuse(only_reads).await?;
+    let answers = timing.explain(store, &calls, answers);
     Ok(Step::Done(if sends_parcels { parcels.wrap(&calls, answers) } else { answers }))
 }
 

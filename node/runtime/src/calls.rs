@@ -58,6 +58,7 @@ use crate::majority::MajorityState;
 use crate::publisher::Published;
 use crate::service::{self, HandlerError, HandlerResult, Services, if_run};
 use crate::telemetry::event_log::EventLog;
+use crate::telemetry::requests::Requests;
 use crate::telemetry::{metrics, trace};
 use crate::transport::system::Clock;
 
@@ -91,6 +92,7 @@ mod tally;
 mod tasks;
 mod upkeep;
 mod waiting;
+mod waits;
 
 /// The order in which mutexes are locked while another one is held. A link is looked up in the table before it is
 /// locked.
@@ -178,6 +180,7 @@ pub struct Calls {
     /// `None` without the majority rule.
     pub majority: Option<Arc<MajorityState>>,
     pub long_streams: LongStreams,
+    pub requests: Arc<Requests>,
     tasks: Tasks,
     routing: Routing,
     reason: PublishedReason,
@@ -213,6 +216,7 @@ pub(crate) struct CallsStart {
     pub(crate) to_dial: ToDial,
     pub(crate) published: Published,
     pub(crate) services: Services,
+    pub(crate) requests: Arc<Requests>,
     pub(crate) long_streams: LongStreams,
     pub(crate) connections: Connections,
     pub(crate) admission: Admission,
@@ -239,6 +243,7 @@ impl Calls {
             links: Links::new(start.clock),
             corks: Arc::default(),
             services: start.services,
+            requests: start.requests,
             inbound: InboundLimits::new(start.admission),
             deadlines: Deadlines::new(),
             retry_budget: RetryBudget::new(start.rng),

@@ -46,7 +46,7 @@ use crate::state::State as StateDirectory;
 use crate::telemetry::event_log::EventLog;
 use crate::telemetry::metrics;
 use crate::telemetry::write_timer::WriteTimer;
-use crate::transport::closed_ports::ClosedPorts;
+use crate::transport::closed_ports::{ClosedPorts, Finding};
 use crate::transport::endpoint::{DialError, Established, Port, TransportKeys, close, close_code};
 use crate::transport::handshake_limiter::HandshakePermit;
 use crate::transport::quic_config::DATAGRAM_BYTES_MAX;
@@ -98,7 +98,7 @@ pub(crate) enum Input {
     CallsDialled(Peer, bool),
     StreamDone(ConnId),
     /// The host at this address says that nothing listens there.
-    PortUnreachable(SocketAddr),
+    Port(SocketAddr, Finding),
     /// A member does not answer calls: for a moment, and for long.
     CallsStalled(NodeId),
     CallsUnanswered(NodeId),
@@ -128,10 +128,10 @@ impl Gossip {
     /// Where a port reports its ICMP errors.
     pub(crate) fn closed_ports(&self) -> Arc<ClosedPorts> {
         let inbox = self.inbox.downgrade();
-        ClosedPorts::reporting_to(move |address| {
+        ClosedPorts::reporting_to(move |address, finding| {
             if let Some(inbox) = inbox.upgrade() {
                 // Dropped if the thread is busy. Its timeouts then find the dead process.
-                _ = inbox.try_send(Input::PortUnreachable(address));
+                _ = inbox.try_send(Input::Port(address, finding));
             }
         })
     }
@@ -395,13 +395,16 @@ impl Driver {
                 self.conns.remove(&conn);
                 self.control.handle_closed(now, conn);
             }
-            Input::PortUnreachable(address) => {
+            Input::Port(address, Finding::StillSends) => {
+                self.control.command(now, |membership| membership.handle_packet_from_closed_port(now, address));
+            }
+            Input::Port(address, Finding::Unreachable) => {
                 self.control.command(now, |membership| membership.handle_port_unreachable(now, address));
             }
             Input::CallsStalled(node) => {
                 self.control.command(now, |membership| membership.handle_stalled_calls(now, node));
             }
-            Input::CallsUnanswered(node) => self.control.command(now, |membership| membership.find_detour(now, node)),
+            Input::CallsUnanswered(node) => self.find_detour(now, node),
             Input::Heartbeat(heartbeat) => self.control.handle_heartbeat(now, heartbeat),
             Input::CallsDialled(peer, reached) => self.control.handle_calls_dial(now, peer, reached),
             Input::StreamDone(id) => {

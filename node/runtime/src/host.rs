@@ -23,6 +23,7 @@ pub use self::seeds::Discover;
 pub use self::start::{HostSettings, Prepared, is_seed};
 pub use self::start_error::StartError;
 pub use self::stream_request::StreamRequest;
+pub use self::survey::LoggedEntry;
 pub use self::validation::check_syncing;
 use crate::arcs::ArcEvents;
 pub use crate::calls::CALL_TIMEOUT_MAX;

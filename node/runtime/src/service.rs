@@ -24,6 +24,7 @@ pub(crate) use self::handler_error::{HandlerResult, if_run};
 pub(crate) use self::starting::{Begun, Handle, Handles, Remaining, drop_catching, end, is_deep, ready, run};
 use crate::bodies::Duplex;
 use crate::telemetry::meter::Meter;
+use crate::telemetry::requests::Requests;
 use crate::transport::system::Clock;
 
 mod handler_error;
@@ -272,9 +273,9 @@ impl Entry {
 }
 
 impl Services {
-    pub(crate) fn new(mut services: OrderedMap<Arc<str>, Entry>, clock: &Clock) -> Self {
+    pub(crate) fn new(mut services: OrderedMap<Arc<str>, Entry>, clock: &Clock, requests: &Arc<Requests>) -> Self {
         for (name, entry) in &mut services {
-            entry.meter = entry.is_metered.then(|| Meter::of_service(name, clock));
+            entry.meter = entry.is_metered.then(|| Meter::of_service(name, clock, requests));
             if let Counting::Named(label) = &mut entry.counting {
                 *label = Arc::clone(name);
             }

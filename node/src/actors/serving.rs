@@ -135,10 +135,10 @@ impl Server {
             Begun::Answered(response) => return response.clone(),
             Begun::Pending(node, command) => (node, command),
         };
-        let meter = self.meter.get_or_init(|| Meter::of_actor(self.declared.name, node.host.clock()));
+        let meter = self.meter.get_or_init(|| Meter::of_actor(self.declared.name, node.host.calls()));
         let measurement = meter.begin(command.received);
         let response = self.wait_for_actor(node, command).await;
-        measurement.end(ending_of(&response));
+        measurement.end_for(ending_of(&response), &command.key);
         match response {
             Ok(reply) => enclose(&Verdict::Replied, &reply),
             Err(Verdict::Deferred) if !command.is_of_0_1_4 => DEFERRED.into(),

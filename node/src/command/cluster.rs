@@ -18,7 +18,7 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::de::DeserializeOwned;
 use swimring::proto::diagnosis::Severity;
 use swimring::server::admin::AdminAddress;
-use swimring::server::overview::{DescribedEvent, Events, Explanation, MemberStatus, Plan, Status};
+use swimring::server::overview::{DescribedEvent, DescribedEvents, Explanation, MemberStatus, Plan, Status};
 use swimring_proto::member_report::MemberReport;
 
 use self::members::Earlier;
@@ -153,10 +153,10 @@ impl Endpoint {
 
     async fn status(&self) -> Result<ExitCode, Failure> {
         let (mut overview, mut body): (Status, _) = self.get("/cluster").await?;
-        // Scripts store the JSON, so only the text names a hot key. If the node refuses, the note has the key's hash.
+        // Scripts store the JSON, so only the text names a key. If the node refuses, the note has at most the key's hash.
         let may_see_keys = !self.json && (self.token.is_some() || matches!(self.address, AdminAddress::Socket(_)));
         if may_see_keys
-            && overview.problems.iter().any(|problem| problem.kind == "uneven_load")
+            && overview.problems.iter().any(|problem| matches!(&*problem.kind, "uneven_load" | "requests_slow"))
             && let Ok(with_keys) = self.get(WITH_KEYS).await
         {
             (overview, body) = with_keys;
@@ -258,18 +258,18 @@ impl Endpoint {
     async fn events(&self, follow: bool) -> Result<ExitCode, Failure> {
         let mut path = "/events".to_owned();
         loop {
-            let (events, body): (Events, _) = self.get(&path).await?;
+            let (events, body): (DescribedEvents, _) = self.get(&path).await?;
             if !follow {
                 if self.json {
                     show_json(&body);
                 } else {
                     for event in events.events {
-                        show_event(&event.into());
+                        show_event(&event);
                     }
                 }
                 return Ok(ExitCode::SUCCESS);
             }
-            for event in events.events.into_iter().map(DescribedEvent::from) {
+            for event in events.events {
                 match serde_json::to_string(&event) {
                     Ok(line) if self.json => outln!("{line}"),
                     _ => show_event(&event),
@@ -471,6 +471,7 @@ fn unbreakable_parts(text: &str) -> impl Iterator<Item = &str> {
 }
 
 fn show_event(DescribedEvent { event, sentence, .. }: &DescribedEvent) {
+    let sentence = if sentence.is_empty() { &event.text } else { sentence };
     show_wrapped(&format!("{} {:<10} {:<9} ", event.at, event.node, event.kind), sentence);
 }
 

@@ -37,6 +37,7 @@ use swimring_runtime::options::variables::UnusedVariable;
 use swimring_runtime::options::{advertise, alone};
 use swimring_runtime::spawning::spawn;
 use swimring_runtime::telemetry::event_log::EventLog;
+use swimring_runtime::telemetry::metrics::REDIS_SECONDS;
 use swimring_runtime::transport::file_limit;
 use swimring_runtime::transport::identity_source::IdentitySource;
 use swimring_values::node::Values;
@@ -342,7 +343,7 @@ const CALL_SECONDS_BUCKETS: [f64; 13] =
 /// Installs the metrics recorder, and returns a function that renders the metrics.
 fn install_metrics(dropped: ErrorCounter) -> anyhow::Result<Arc<Render>> {
     let mut builder = PrometheusBuilder::new();
-    for times in [metrics::CALL_SECONDS, metrics::SERVICE_SECONDS] {
+    for times in [metrics::CALL_SECONDS, metrics::SERVICE_SECONDS, REDIS_SECONDS] {
         builder = builder.set_buckets_for_metric(Matcher::Full(times.into()), &CALL_SECONDS_BUCKETS)?;
     }
     let handle = builder.install_recorder()?;

@@ -27,6 +27,8 @@ use swimring_runtime::telemetry::journal::unix_ms;
 use tokio::sync::Mutex;
 
 pub use self::compat::{MemberOverview, Overview};
+#[doc(hidden)]
+pub use self::events::DescribedEvents;
 pub use self::events::{ClusterEvent, Events};
 pub use self::explain::Explanation;
 pub use self::plan::{Plan, PlannedShare};

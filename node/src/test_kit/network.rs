@@ -62,6 +62,8 @@ struct State {
     in_flight: OrderedMap<(Duration, u64), InFlight>,
     sent: u64,
     random: Rng,
+    last_bound_port: u16,
+    /// For the mappings of routers.
     next_port: u16,
     trace: Trace,
     /// Collects all sent datagrams, if another simulator carries the datagrams.
@@ -78,6 +80,14 @@ struct InFlight {
 }
 
 impl State {
+    /// Uses the ports in turn. If all are taken, returns one that is.
+    fn free_port(&mut self, host: IpAddr) -> u16 {
+        let mut ports = (self.last_bound_port..=u16::MAX).skip(1).chain(FREE_PORTS_FROM..=u16::MAX);
+        let free = ports.find(|port| !self.sockets.contains_key(&SocketAddr::new(host, *port)));
+        self.last_bound_port = free.unwrap_or(FREE_PORTS_FROM);
+        self.last_bound_port
+    }
+
     fn schedule(&mut self, arrival: Duration, packet: InFlight) {
         self.sent += 1;
         self.in_flight.insert((arrival, self.sent), packet);
@@ -146,6 +156,7 @@ impl Network {
             in_flight: OrderedMap::new(),
             sent: 0,
             random,
+            last_bound_port: FREE_PORTS_FROM,
             next_port: FREE_PORTS_FROM,
             trace,
             outbox: None,
@@ -247,10 +258,7 @@ impl Network {
         }
         let mut state = self.0.lock();
         let port = match address.port() {
-            0 => {
-                state.next_port += 1;
-                state.next_port
-            }
+            0 => state.free_port(host),
             port => port,
         };
         let address = SocketAddr::new(host, port);

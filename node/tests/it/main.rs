@@ -36,6 +36,7 @@ mod redis_tls;
 mod refusals;
 mod released;
 mod renewal;
+mod requests;
 mod run;
 mod saving;
 mod scaling;

@@ -40,6 +40,7 @@ use crate::replica::stored::cells::Cells;
 use crate::replica::stored::entries::{Eviction, KeyValue, RepackCursor, StoreLimits};
 
 mod contents;
+mod delays;
 pub(super) mod driver;
 mod effects;
 mod files;
@@ -431,7 +432,10 @@ impl Store {
                 }
                 _ => {}
             }
-            let needs_epoch = (status.silent, status.wanted_copies) != (before.silent, before.wanted_copies);
+            let needs_epoch = (status.silent, status.wanted_copies) != (before.silent, before.wanted_copies)
+                || status.followed == before.followed
+                    && status.followed.is_some()
+                    && status.fitting_copies > before.fitting_copies;
             if needs_epoch && let Some(calls) = self.calls() {
                 calls.confirm_majority();
             }

@@ -39,6 +39,22 @@ impl Membership {
         }
     }
 
+    /// Reports a packet from an address after its "port unreachable". So a firewall has sent that, and not the host of a dead process.
+    #[doc(hidden)]
+    pub fn handle_packet_from_closed_port(&mut self, now: Instant, address: SocketAddr) {
+        // With leases, removing a living member loses no write, and ends the wait for it.
+        if self.expects_leases() {
+            return;
+        }
+        let Some(target) = self.other_member_at(address).map(|member| member.record.peer()) else { return };
+        let overtaken_for = self.short_probe_timeout(target.id) / 4;
+        self.prober.probes.retain(|_, probe| {
+            let is_short = probe.target == target && matches!(probe.purpose, Purpose::ClosedPort { .. });
+            // The error may have overtaken the last packets of a dead process.
+            !is_short || now < probe.started + overtaken_for
+        });
+    }
+
     /// Reports that a member leaves calls unanswered. It is probed out of turn.
     pub fn handle_stalled_calls(&mut self, now: Instant, id: NodeId) {
         self.detect_stall(now);

@@ -9,6 +9,9 @@ impl Control {
     /// From the first heartbeat on, the node ejects itself if they stop.
     #[doc(hidden)]
     pub fn handle_heartbeat(&mut self, now: Instant, heartbeat: Heartbeat) {
+        if heartbeat.has_silent_witnesses() {
+            self.majority.prolong_probation(now);
+        }
         self.ejection.handle_heartbeat(now, &self.membership, heartbeat);
         self.process_events(now);
     }

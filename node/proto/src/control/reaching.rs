@@ -1,13 +1,36 @@
 //! Finds out whether other members can dial this node, and dials them on request.
 
-use swimring_membership::{Delivery, Instant, Peer, Phase};
+use std::net::SocketAddr;
+
+use swimring_membership::{Delivery, Formats, Instant, Member, NodeId, Peer, Phase};
 
 use super::{Control, ControlEvent};
 use crate::hello::Class;
 use crate::peers::{Route, Target};
 use crate::reach::{ClusterState, ReachEvent, ReachMessage};
 
+/// How many members are tried as relays at a time.
+const RELAYS_TRIED: usize = 3;
+
 impl Control {
+    /// Calls wait for a member. Returns its address for calls and those of possible relays, if only that port may be blocked.
+    #[doc(hidden)]
+    pub fn relays_to_try(&mut self, node: NodeId) -> Option<(SocketAddr, Vec<SocketAddr>)> {
+        let has = |member: &Member, format| member.is_healthy() && member.record.formats().contains(format);
+        let target = self.membership.member(node).filter(|target| has(target, Formats::PATCHES))?;
+        // Under overload, all answers are late.
+        if self.membership.is_overloaded() || self.membership.detours().any(|(member, _)| member == node) {
+            return None;
+        }
+        let others = self.membership.neighbours().filter(|other| other.id != node);
+        let relays = others.filter_map(|other| self.membership.member(other.id));
+        let relays = relays.filter(|relay| has(relay, Formats::RELAYED_PACKETS));
+        let mut relays = Vec::from_iter(relays.map(|relay| relay.record.profile().calls));
+        self.rng.shuffle(&mut relays);
+        relays.truncate(RELAYS_TRIED);
+        (!relays.is_empty()).then_some((target.record.profile().calls, relays))
+    }
+
     pub(super) fn others_own_keys(&self) -> bool {
         self.membership.roster().iter().any(|(id, member)| id != self.me && member.owns())
     }

@@ -42,6 +42,11 @@ impl Electorate for Membership {
             && fit_into_list(present().filter(|member| member.owns()))
     }
 
+    fn can_prefill_copies(&self) -> bool {
+        let mut present = self.roster().iter().filter(|(_, member)| member.state.is_present());
+        present.all(|(_, member)| member.record.formats().contains(Formats::PATCHES))
+    }
+
     fn owners(&self) -> impl Iterator<Item = Owner> {
         self.roster().iter().filter(|(_, member)| member.owns()).map(|(_, member)| {
             let Profile { name, weight, zone, .. } = member.record.profile();

@@ -89,6 +89,12 @@ impl Survey {
         for hot in loads.flat_map(|load| &mut load.hot_keys) {
             hot.key = None;
         }
+        let requests = self.members.iter_mut().filter_map(|member| member.report.requests.as_mut());
+        for slowest in
+            requests.flat_map(|requests| &mut requests.troubles).filter_map(|trouble| trouble.slowest.as_mut())
+        {
+            slowest.key = None;
+        }
     }
 
     /// The report of each member, with its name.

@@ -23,6 +23,12 @@ pub struct Heartbeat {
     pub(super) answering: Vec<NodeId>,
 }
 
+impl Heartbeat {
+    pub(crate) fn has_silent_witnesses(&self) -> bool {
+        !self.silent.is_empty()
+    }
+}
+
 #[derive(Copy, Clone, Debug, Default)]
 enum Contact {
     #[default]

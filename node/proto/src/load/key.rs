@@ -38,7 +38,7 @@ impl SampledKey {
 }
 
 /// Text in which control characters, invisible ones and invalid UTF-8 are escaped. Ends with `...` if it is cut.
-fn printable(bytes: &[u8]) -> String {
+pub fn printable(bytes: &[u8]) -> String {
     if bytes.len() <= SHOWN_BYTES_MAX {
         return escaped(bytes);
     }

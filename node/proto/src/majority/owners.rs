@@ -57,7 +57,8 @@ impl Majority {
     /// Whether a store needs another epoch: with more copies, or without a silent owner.
     pub(super) fn is_outdated_for(&self, store: StoreStatus) -> bool {
         self.state.lists.as_ref().is_some_and(|lists| {
-            store.wanted_copies > lists.copies() && lists.owners().next().is_some() || store.silent.is_some()
+            store.wanted_copies.min(store.fitting_copies) > lists.copies() && lists.owners().next().is_some()
+                || store.silent.is_some()
         })
     }
 
@@ -110,7 +111,7 @@ impl Majority {
         let mut owners = self.wanted_owners(view);
         let silent = self.drop_silent(view, &mut owners, voters.len());
         let stores = || owners.iter().map(|owner| self.store_of(owner.process));
-        let copies = stores().map(|store| store.map_or(lists.copies(), |store| store.wanted_copies)).max().unwrap_or(0);
+        let copies = self.next_copies(view, lists, &owners);
         // Saved files can be ahead of the state directories, if both come from a backup.
         let followed = stores().filter_map(|store| store?.followed).filter(|followed| followed.era == lists.era());
         let epoch = followed.map(|followed| followed.epoch).fold(lists.epoch(), Epoch::max);
@@ -122,6 +123,25 @@ impl Majority {
             return Some(lists.clone());
         }
         Some(lists.followed_by(List { epoch: epoch.saturating_add(1), ..wanted }).without_silent(silent))
+    }
+
+    /// Arcs with three holders or more continue on the remaining ones after a crash, while the next holder prefills.
+    fn next_copies(&self, view: &impl Electorate, lists: &Lists, owners: &[Owner]) -> u8 {
+        let present = lists.copies();
+        let stores = || owners.iter().map(|owner| self.store_of(owner.process));
+        let wanted = stores().map(|store| store.map_or(present, |store| store.wanted_copies)).max().unwrap_or(0);
+        if present == 0 || !view.can_prefill_copies() {
+            return wanted;
+        }
+        let is_dropped = |listed: &&Owner| owners.iter().all(|owner| owner.process != listed.process);
+        let crashed = lists.owners().filter(is_dropped).filter(|owner| !view.is_draining(owner.process.node)).count();
+        let needs_new_holders = owners.len() > present.into();
+        if (1..present.into()).contains(&crashed) && needs_new_holders {
+            return wanted.min(present - crashed as u8);
+        }
+        let is_current = |store: &StoreStatus| store.followed == Some(lists.present_id());
+        let fitting = stores().map(|store| store.filter(is_current).map_or(present, |store| store.fitting_copies));
+        wanted.min(fitting.min().unwrap_or(present).max(present))
     }
 
     /// Whether a member cannot follow epochs.

@@ -1,6 +1,7 @@
 //! Drops an owner whose store leaves others without an answer, because all writes of which it has copies wait for it.
 //!
-//! That is quicker than an ejection, and also ends a block between two members. The owner then gives up its keys for a while.
+//! That is quicker than an ejection, and also ends a block between two members. The owner then gives up its keys for a while,
+//! and for as long as its witnesses do not answer it.
 
 use std::time::Duration;
 
@@ -9,6 +10,9 @@ use swimring_membership::{Instant, NodeId};
 use super::{Electorate, Majority};
 use crate::eligibility::next_probation;
 use crate::epochs::{EpochId, Owner};
+
+/// A probation ends only after all probes have been answered for so long.
+const PROBED_FOR: Duration = Duration::from_millis(2_500);
 
 #[derive(Debug, Default)]
 pub(super) struct Probation {
@@ -20,6 +24,13 @@ pub(super) struct Probation {
 impl Majority {
     pub(crate) fn is_on_probation(&self) -> bool {
         self.probation.until.is_some()
+    }
+
+    /// Some member does not answer on the port for calls, so this node would hold up writes again.
+    pub(crate) fn prolong_probation(&mut self, now: Instant) {
+        if let Some(until) = &mut self.probation.until {
+            *until = (now + PROBED_FOR).max(*until);
+        }
     }
 
     pub(super) fn begin_probation_if_dropped(&mut self, now: Instant) {

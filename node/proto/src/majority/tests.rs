@@ -40,6 +40,10 @@ impl Electorate for View {
         true
     }
 
+    fn can_prefill_copies(&self) -> bool {
+        true
+    }
+
     fn owners(&self) -> impl Iterator<Item = Owner> {
         let nodes = BTreeSet::from_iter(self.candidates().chain([self.1]));
         nodes.into_iter().map(|node| Owner {

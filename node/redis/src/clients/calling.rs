@@ -11,8 +11,8 @@ use swimring_runtime::host::CALL_TIMEOUT;
 
 use crate::commands::reply::Reply;
 use crate::commands::split::Command;
-use crate::parcels;
 use crate::service::{Batch, BatchReplies, SERVICE};
+use crate::{delays, parcels};
 
 /// Where commands run: in a database, at the owner of a tag.
 #[derive(Copy, Clone)]
@@ -77,6 +77,7 @@ pub(super) async fn ask<'a>(
 /// Sends an encoded [`Batch`] to the owner of `tag`.
 pub(super) async fn call(calls: &Arc<Calls>, tag: Bytes, batch: Bytes, is_read: bool) -> Result<BatchReplies, Failure> {
     let call = || CallOptions::new(SERVICE, tag.clone(), batch.clone(), CALL_TIMEOUT).idempotent(is_read);
+    let began = calls.clock.now();
     let response = calls.call_across_failover(is_read, call).await;
     let kind = match &response.outcome {
         Outcome::Unknown(_) => FailureKind::MayHaveRun,
@@ -84,12 +85,15 @@ pub(super) async fn call(calls: &Arc<Calls>, tag: Bytes, batch: Bytes, is_read: 
         _ if is_transient(&response) => FailureKind::Refused,
         _ => FailureKind::Final,
     };
-    let mut body = result(response.outcome).map_err(|reply| Failure { reply, kind })?;
+    let body = result(response.outcome).inspect_err(|_| delays::note_call(calls, began, &[]));
+    let mut body = body.map_err(|reply| Failure { reply, kind })?;
     if parcels::is_slip(&body) {
         let Outcome::Ok(whole) = Box::pin(parcels::unwrap(calls, body)).await else { return Err(Failure::lost()) };
         body = whole;
     }
-    codec::decode_huge(&body).map_err(|_| Failure::other_release())
+    let (replies, appended) = codec::decode_huge_prefix(&body).map_err(|_| Failure::other_release())?;
+    delays::note_call(calls, began, appended);
+    Ok(replies)
 }
 
 pub(super) fn may_have_run(why: impl std::fmt::Display) -> Reply {

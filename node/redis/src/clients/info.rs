@@ -6,12 +6,13 @@ use bytes::Bytes;
 use swimring_membership::ordered::OrderedMap;
 use swimring_proto::member_report::MemoryUse;
 use swimring_proto::report::SavingReport;
+use swimring_proto::requests::SLOW_FROM;
 use swimring_values::replica::stored::entries::Eviction;
 use swimring_values::store::{Store, StoredData};
 
-use super::CLIENTS_MAX;
 use super::connection::LIMITS;
 use super::statistics::Statistics;
+use super::{CLIENTS_MAX, slow_log};
 use crate::commands::glob::Pattern;
 use crate::commands::reply::Reply;
 use crate::commands::table::{self, Keys, Spec};
@@ -84,7 +85,7 @@ pub(super) fn info(sections: &[String], about: &NodeInfo<'_>) -> Reply {
     let most = human_bytes(bytes_max);
     let uses = memory_lines(&about.memory);
     let role = if about.serves { "role:master\n" } else { "role:slave\nmaster_link_status:down\n" };
-    let all: [(&str, String); 9] = [
+    let all: [(&str, String); 11] = [
         (
             "Server",
             format!(
@@ -115,6 +116,8 @@ pub(super) fn info(sections: &[String], about: &NodeInfo<'_>) -> Reply {
             ),
         ),
         ("Replication", format!("{role}connected_slaves:0\nmaster_repl_offset:0\n")),
+        ("Commandstats", about.statistics.command_lines()),
+        ("Errorstats", about.statistics.error_lines()),
         ("Cluster", "cluster_enabled:0\n".into()),
         ("Swimring", format!("keys_on_this_node:{keys}\n")),
         ("Keyspace", keyspace_lines(&about.keyspace)),
@@ -126,8 +129,10 @@ pub(super) fn info(sections: &[String], about: &NodeInfo<'_>) -> Reply {
 
 /// Whether `INFO` with these arguments shows a section.
 pub(super) fn is_wanted(sections: &[String], name: &str) -> bool {
-    let names_all = |section: &str| ["ALL", "DEFAULT", "EVERYTHING"].contains(&section);
-    sections.is_empty() || sections.iter().any(|section| names_all(section) || section.eq_ignore_ascii_case(name))
+    let is_default = name != "Commandstats";
+    let names_all = |section: &str| ["ALL", "EVERYTHING"].contains(&section) || section == "DEFAULT" && is_default;
+    sections.is_empty() && is_default
+        || sections.iter().any(|section| names_all(section) || section.eq_ignore_ascii_case(name))
 }
 
 fn memory_lines(memory: &MemoryUse) -> String {
@@ -158,6 +163,8 @@ pub(super) fn config(patterns: &[Bytes], data: &StoreInfo) -> Reply {
     let clients_max = CLIENTS_MAX.to_string();
     let databases = ALL_DATABASES.to_string();
     let command_max = LIMITS.bytes_max.to_string();
+    let slow_from = SLOW_FROM.as_micros().to_string();
+    let slow_entries_max = slow_log::ENTRIES_MAX.to_string();
     let settings = [
         ("appendonly", if data.saving.is_some() { "yes" } else { "no" }),
         ("cluster-enabled", "no"),
@@ -168,6 +175,8 @@ pub(super) fn config(patterns: &[Bytes], data: &StoreInfo) -> Reply {
         ("notify-keyspace-events", ""),
         ("proto-max-bulk-len", &command_max),
         ("save", ""),
+        ("slowlog-log-slower-than", &slow_from),
+        ("slowlog-max-len", &slow_entries_max),
         ("timeout", "0"),
     ];
     let mut wanted = OrderedMap::new();

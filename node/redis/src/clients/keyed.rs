@@ -28,6 +28,7 @@ use crate::commands::routing_key;
 use crate::commands::run::{MEMORY, VERSION, is_internal};
 use crate::commands::split::{self, Command, Join, split};
 use crate::commands::table::{self, Definition, Family, READ_MEMORY, READ_VERSION, count_keys};
+use crate::delays::DELAY_FROM;
 use crate::node::Redis;
 use crate::service::{Ticket, run_now};
 use crate::signals;
@@ -482,6 +483,7 @@ async fn wait(redis: &Redis, copied: Vec<Copied>) -> Result<(), Reply> {
         }
         Outcome::Ok(Bytes::new())
     };
+    let began = redis.calls().clock.now();
     let ending = redis.calls().ending();
     let outcome = tokio::select! {
         biased;
@@ -490,6 +492,10 @@ async fn wait(redis: &Redis, copied: Vec<Copied>) -> Result<(), Reply> {
         outcome = all => outcome,
         () = tokio::time::sleep(CALL_TIMEOUT) => Outcome::Unknown(Unknown::Deadline),
     };
+    let now = redis.calls().clock.now();
+    if let Some(store) = redis.store().filter(|_| now.since(began) >= DELAY_FROM) {
+        redis.calls().requests.note_delay(now, store.cause_of_late_copies(began, now));
+    }
     result(outcome).map(|_| ())
 }
 

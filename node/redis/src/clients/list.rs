@@ -304,6 +304,10 @@ impl Client {
         if self.is_subscriber() { "pubsub" } else { "normal" }
     }
 
+    pub(super) fn address(&self) -> &str {
+        &self.address
+    }
+
     /// The address of its machine.
     pub(super) fn machine(&self) -> &str {
         self.address.rsplit_once(':').map_or("", |(address, _)| address)

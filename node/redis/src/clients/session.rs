@@ -7,6 +7,7 @@ use swimring_proto::member_report::MemoryUse;
 use swimring_values::store::Store;
 use tokio::time::Instant;
 
+use self::recording::Unrecorded;
 use self::routing::{Next, Sequence};
 use self::transactions::{Transaction, Watched};
 use super::buffers::Share;
@@ -28,6 +29,7 @@ use crate::keyspace::Keyspace;
 use crate::service::common_commands;
 
 mod identity;
+mod recording;
 mod routing;
 mod transactions;
 
@@ -52,6 +54,7 @@ pub(super) struct Session {
     notice: MoveNotice,
     reply_mode: ReplyMode,
     pipeline: Pipeline,
+    unrecorded: Unrecorded,
     /// After a write has failed: the reply to the signals that the client has sent without knowing that.
     refusal: Option<Reply>,
     /// A blocking command, which runs once the replies before it are sent.
@@ -106,6 +109,7 @@ impl Session {
             notice: MoveNotice::default(),
             reply_mode: ReplyMode::default(),
             pipeline: Pipeline::default(),
+            unrecorded: Unrecorded::default(),
             refusal: None,
             blocked: None,
         }
@@ -220,7 +224,9 @@ impl Session {
         let spec = &definition.spec;
         let is_plain = self.is_authenticated && self.transaction.is_none() && self.reply_mode == ReplyMode::All;
         self.check_known(definition, command).ok().filter(|()| is_plain && self.refusal.is_none())?;
+        let began = self.now();
         let reply = keyed::run_single(&self.shared.redis, self.database, definition, command).await?;
+        self.record_one(Some(definition), command, began, &reply);
         self.count_commands(1);
         if spec.is_read {
             self.shared.redis.common.statistics.count_read(&reply);
@@ -240,16 +246,18 @@ impl Session {
         let arrived = commands.len();
         loop {
             let counted = replies.len();
+            let began = self.now();
             let alone = if self.pipeline.is_empty() { self.fill_pipeline(commands, &mut last).await } else { None };
             let origin = Origin { redis: &self.shared.redis, database: self.database, client: Some(&self.client) };
             replies.extend(self.pipeline.advance(origin).await);
+            self.record_queued(began, &replies[counted..]);
             self.refusal = self.pipeline.take_refusal().or(self.refusal.take());
             let Some((definition, command)) = alone else { break };
             if !self.pipeline.is_empty() {
                 commands.push_front(command);
                 break;
             }
-            replies.extend(Box::pin(self.answer_one(definition, command)).await);
+            replies.extend(Box::pin(self.answer_and_record(definition, command)).await);
             reply_bytes += replies[counted..].iter().map(Reply::memory).sum::<usize>();
             if self.is_over || commands.is_empty() || reply_bytes > keyed::ANSWER_BYTES_MAX {
                 break;
@@ -274,6 +282,8 @@ impl Session {
         {
             let definition = self.check(&command);
             *last = definition.as_ref().map_or("", |definition| definition.spec.name);
+            let known = definition.as_ref().ok().copied().or_else(|| table::definition(&command[0]));
+            let suspect = self.unrecorded.better_suspect(known, &command);
             let next = self.next(Sequence::Pipeline, definition, command).await;
             let origin = Origin { redis: &self.shared.redis, database: self.database, client: Some(&self.client) };
             match next {
@@ -281,10 +291,12 @@ impl Session {
                 Next::Transaction(commands) => self.pipeline.push_transaction(origin, commands),
                 Next::Blocks(command) => {
                     self.blocked = Some(command);
+                    self.unrecorded.push(known, None);
                     break;
                 }
                 Next::Alone(definition, command) => return Some((definition, command)),
             }
+            self.unrecorded.push(known, suspect);
             if let Some(refusal) = self.refusal.take() {
                 self.pipeline.refuse_signals(refusal);
             }
@@ -493,6 +505,7 @@ impl Session {
             "CLUSTER" => Err(Reply::error("This instance has cluster support disabled")),
             "INFO" => Ok(self.info(&words).await),
             "MEMORY" => self.memory(&words, arguments).await,
+            "SLOWLOG" => self.shared.redis.common.statistics.slow_log.run(&words),
             "TIME" => {
                 let now = self.shared.redis.calls().clock.time_of_day();
                 let seconds = Reply::text(now.as_secs().to_string());

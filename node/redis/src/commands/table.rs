@@ -142,7 +142,7 @@ const fn write(name: &'static str, arity: i8, keys: Keys, family: Family) -> Def
     Definition { spec: Spec { name, arity, keys, is_read: false }, family, since: Since::Always }
 }
 
-const COUNT: usize = 156;
+pub(crate) const COUNT: usize = 157;
 /// The length of [`COMMANDS`], which a release has frozen.
 const RELEASED_COUNT: usize = 131;
 
@@ -253,6 +253,7 @@ static TABLE: [Definition; COUNT] = [
     write("SETNX", 3, Keys::One, Family::Strings),
     read("SINTER", -2, Keys::Each, Family::Sets).since_collections(),
     read("SISMEMBER", 3, Keys::One, Family::Sets).since_collections(),
+    read("SLOWLOG", -2, Keys::None, Family::Server).since_patches(),
     read("SMEMBERS", 2, Keys::One, Family::Sets).since_collections(),
     read("SMISMEMBER", -3, Keys::One, Family::Sets).since_collections(),
     write("SPOP", -2, Keys::One, Family::Sets).since_collections(),
@@ -378,6 +379,11 @@ pub(crate) fn definition(name: &[u8]) -> Option<&'static Definition> {
     let definition = &TABLE[SORT_KEYS.binary_search(&sort_key(name)).ok()?];
     // Zeros at the end of a name look like padding.
     (definition.spec.name.len() == name.len()).then_some(definition)
+}
+
+/// Where [`all`] has a command.
+pub(crate) fn position_of(spec: &Spec) -> Option<usize> {
+    SORT_KEYS.binary_search(&sort_key(spec.name.as_bytes())).ok()
 }
 
 /// Like [`definition`], but also finds the commands that only nodes send.

@@ -10,6 +10,7 @@ use swimring_values::store::Mode;
 use super::running::Ending;
 use super::{Commit, Finished, Program, Runner, STEPS_AT_ONCE, Tier, finish};
 use crate::commands::reply::Reply;
+use crate::delays::Timing;
 use crate::service::ANSWER_BYTES_MAX;
 
 impl Runner {
@@ -33,11 +34,12 @@ impl Runner {
             }
             tokio::task::yield_now().await;
         }
+        let calls = self.store.calls().ok_or("the node has ended")?;
+        let timing = Timing { received: programs[0].request.received, ran: calls.clock.now() };
         for ending in endings {
             ending.await?;
         }
-        let calls = self.store.calls().ok_or("the node has ended")?;
-        Ok(self.parcels.wrap(&calls, answer.into()))
+        Ok(self.parcels.wrap(&calls, timing.explain(&self.store, &calls, answer.into())))
     }
 
     /// `None`: it has had no effect.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use swimring_forwarder::Repeat;
 use swimring_membership::Member;
+use swimring_membership::ordered::OrderedSet;
 use swimring_proto::hello::Class;
 use swimring_proto::link::UPKEEP_EVERY;
 use tokio::time::MissedTickBehavior;
@@ -21,6 +22,7 @@ pub(super) async fn run_upkeep(calls: Arc<Calls>) {
     upkeep.set_missed_tick_behavior(MissedTickBehavior::Delay);
     observe.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut reported = ReportedTotals::default();
+    let mut slow_members = OrderedSet::new();
     loop {
         let timeout = calls.connections.poll_timeout();
         tokio::select! {
@@ -30,6 +32,7 @@ pub(super) async fn run_upkeep(calls: Arc<Calls>) {
             () = calls.connections.timeout_changed() => {}
             _ = observe.tick() => {
                 update_metrics(&calls, &mut reported);
+                metrics::observe_waits(&mut slow_members, &calls.waits());
                 calls.tick_load();
             }
         }

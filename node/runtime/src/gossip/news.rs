@@ -4,7 +4,7 @@
 use std::net::SocketAddr;
 
 use swimring_membership::wire::Belief;
-use swimring_membership::{Event, Founding, NodeId, State};
+use swimring_membership::{Event, Founding, NodeId, Phase, State};
 use swimring_proto::hello::Class;
 use swimring_proto::peers::Target;
 use swimring_proto::reach::ReachEvent;
@@ -182,6 +182,10 @@ impl Driver {
             State::Alive if was_present && has_ended => {
                 log_event!(self.log, INFO, event = "down", %name, %address, "the process of a member has ended without leaving");
                 log_event!(self.log, INFO, event = "joined", %name, %address, "a member is alive again, with a new process");
+            }
+            // It has joined before this node, which has only now heard of it.
+            State::Alive if before.is_none() && member.record.phase() != Phase::Joining => {
+                log_event!(self.log, INFO, event = "joined", %name, %address, discovered = true, "a member is alive")
             }
             State::Alive if !was_present => {
                 log_event!(self.log, INFO, event = "joined", %name, %address, "a member is alive")

@@ -101,7 +101,7 @@ impl Host {
         self.ask(ControlRequest::Unreached(reply)).await;
         let ports = [
             ("gossip", unreached.await.unwrap_or_default()),
-            ("calls", self.0.calls.connections().unreached(self.clock().now())),
+            ("calls", self.0.calls.connections().unreached(self.clock().now(), &view)),
         ];
         let name = |id: &NodeId| view.member(*id).map(|member| member.record.profile().name.to_string());
         let is_small = view.members().nth(ROUND_TRIPS_MAX).is_none();
@@ -127,10 +127,12 @@ impl Host {
         if question.beliefs {
             report.beliefs = survey::beliefs(&view);
         }
+        let mut entry_parts = Vec::new();
         if let Some(after) = question.entries_after_ms {
             let behind = clock_difference(self.unix_ms(), question.clock_ms);
             let count = (ENTRIES_OF_ALL_MAX / view.members().count().max(1)).clamp(ENTRIES_MIN, ENTRIES_MAX);
-            report.entries = journal.after(after.saturating_add_signed(behind), count);
+            (report.entries, entry_parts) =
+                journal.after_with_parts(after.saturating_add_signed(behind), count).into_iter().unzip();
             for entry in &mut report.entries {
                 entry.at_ms = entry.at_ms.saturating_add_signed(-behind);
             }
@@ -153,6 +155,9 @@ impl Host {
             met_other_ca_ago_s: self.0.gossip.met_other_ca_at.lock().map(|at| self.clock().now().since(at).as_secs()),
             jobs: self.work().jobs.kept_reports(self),
             load: Some(self.load(&view)),
+            requests: self.0.calls.requests.report(self.clock().now()),
+            waits: self.0.calls.waits(),
+            entry_parts,
             basics: Some(report),
             ..MemberReport::default()
         };

@@ -454,9 +454,11 @@ impl Prepared {
             gossip.closed_ports(),
         )?;
         let peers = Peers::new(Class::Calls, peer, me.life, PeersConfig::calls(), rng.fork(1));
+        let requests = Arc::default();
         let calls = Calls::start(CallsStart {
             me,
-            services: Services::new(settings.services, &clock),
+            services: Services::new(settings.services, &clock, &requests),
+            requests,
             clock,
             log: settings.log,
             routing: Routing::new(hasher, &gossip),

@@ -8,13 +8,22 @@ use swimring_membership::NodeId;
 use swimring_membership::ordered::{OrderedMap, sort_by, sort_by_key};
 use swimring_proto::diagnosis::{Death, Survey};
 use swimring_proto::losses::Lost;
-use swimring_proto::member_report::MemberReport;
+use swimring_proto::member_report::{EntryParts, MemberReport};
 use swimring_proto::rebalancing::Rebalancing;
 use swimring_proto::report::{Entry, KeyReport, Question, Report, SERVICE};
 use swimring_proto::survey::{self, Answers, Round};
 
 use super::report::ENTRIES_MAX;
 use super::{CallRequest, Host, report_json};
+
+/// An entry in the journal of some member.
+#[derive(Default)]
+#[expect(clippy::exhaustive_structs, reason = "only the packages of Swimring use it")]
+pub struct LoggedEntry {
+    pub node: String,
+    pub entry: Entry,
+    pub parts: EntryParts,
+}
 
 /// A death is reported for a day.
 const DEATH_REPORTED_FOR_S: u64 = 86_400;
@@ -121,19 +130,22 @@ impl Host {
         deaths
     }
 
-    /// What all members have logged after a time, by the clock of this node, with the name of each.
-    pub async fn entries(&self, after_ms: u64) -> Vec<(String, Entry)> {
+    /// What all members have logged after a time, by the clock of this node.
+    pub async fn entries(&self, after_ms: u64) -> Vec<LoggedEntry> {
         let question = Question { entries_after_ms: Some(after_ms), clock_ms: self.unix_ms(), ..Question::default() };
-        let own = self.0.journal.after(after_ms, ENTRIES_MAX);
+        let own = self.0.journal.after_with_parts(after_ms, ENTRIES_MAX);
         let view = self.view();
         let mut all = Vec::new();
         for (id, report) in self.ask_all_with_retry(&question).await {
-            let Some(report) = report.basics else { continue };
+            let Some(basics) = report.basics else { continue };
             let Some(member) = view.member(id) else { continue };
             let name = &member.record.profile().name;
-            all.extend(report.entries.into_iter().map(|entry| (name.to_string(), entry)));
+            let mut parts = report.entry_parts.into_iter();
+            for entry in basics.entries {
+                all.push(LoggedEntry { node: name.to_string(), entry, parts: parts.next().unwrap_or_default() });
+            }
         }
-        all.extend(own.into_iter().map(|entry| (self.name().to_string(), entry)));
+        all.extend(own.into_iter().map(|(entry, parts)| LoggedEntry { node: self.name().to_string(), entry, parts }));
         all
     }
 

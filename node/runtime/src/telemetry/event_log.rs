@@ -3,6 +3,7 @@
 use std::fmt::{Display, Write};
 use std::io::{self, Write as _};
 
+use swimring_proto::member_report::EntryParts;
 use swimring_proto::report::Entry;
 use tracing::Level;
 use tracing::subscriber::NoSubscriber;
@@ -32,7 +33,7 @@ impl EventLog {
 #[derive(Default)]
 pub struct Line {
     entry: Entry,
-    fields: Vec<String>,
+    fields: Vec<(String, String)>,
 }
 
 impl Line {
@@ -46,7 +47,7 @@ impl Line {
                 if ["name", "member", "seed", "address"].contains(&name) && self.entry.about.is_none() {
                     self.entry.about = Some(value.to_string());
                 }
-                self.fields.push(format!("{name} {value}"));
+                self.fields.push((name.into(), value.to_string()));
             }
         }
     }
@@ -60,10 +61,12 @@ impl Line {
         }
         // `status` reports a dead member by itself, so the event is no further problem.
         entry.is_problem = is_warning && !entry.event.is_empty() && entry.event != "down";
+        let message = entry.text.clone();
         if !fields.is_empty() {
-            _ = write!(entry.text, " ({})", fields.join(", "));
+            let listed = Vec::from_iter(fields.iter().map(|(name, value)| format!("{name} {value}")));
+            _ = write!(entry.text, " ({})", listed.join(", "));
         }
-        journal.note(entry);
+        journal.note_with_parts(entry, EntryParts { message, fields });
     }
 }
 

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use swimring_proto::member_report::EntryParts;
 use swimring_proto::report::{Entry, Finding};
 
 use crate::lock::Lock;
@@ -28,26 +29,37 @@ const FINDINGS_MAX: usize = 8;
 
 /// The latest entries of a node's log. Clones share them.
 #[derive(Clone, Debug, Default)]
-pub struct Journal(Arc<Lock<VecDeque<Entry>>>);
+pub struct Journal(Arc<Lock<VecDeque<(Entry, EntryParts)>>>);
 
 impl Journal {
     /// Adds an entry. Its time is set, and its text is cut if it is long.
-    pub fn note(&self, mut entry: Entry) {
+    pub fn note(&self, entry: Entry) {
+        self.note_with_parts(entry, EntryParts::default());
+    }
+
+    pub(super) fn note_with_parts(&self, mut entry: Entry, mut parts: EntryParts) {
         entry.at_ms = unix_ms();
-        let end = (0..=TEXT_BYTES_MAX).rev().find(|end| entry.text.is_char_boundary(*end));
-        entry.text.truncate(end.unwrap_or_default());
+        cut(&mut entry.text);
+        cut(&mut parts.message);
+        for (_, value) in &mut parts.fields {
+            cut(value);
+        }
         let mut entries = self.0.lock();
         if entries.len() >= ENTRIES_MAX {
             entries.pop_front();
         }
-        entries.push_back(entry);
+        entries.push_back((entry, parts));
     }
 
     /// The latest entries after a time, at most `count`, the latest last.
     pub fn after(&self, at_ms: u64, count: usize) -> Vec<Entry> {
+        self.after_with_parts(at_ms, count).into_iter().map(|(entry, _)| entry).collect()
+    }
+
+    pub(crate) fn after_with_parts(&self, at_ms: u64, count: usize) -> Vec<(Entry, EntryParts)> {
         let entries = self.0.lock();
-        let new = entries.iter().rev().take(count).take_while(|entry| entry.at_ms > at_ms);
-        let mut new: Vec<Entry> = new.cloned().collect();
+        let new = entries.iter().rev().take(count).take_while(|(entry, _)| entry.at_ms > at_ms);
+        let mut new = Vec::from_iter(new.cloned());
         new.reverse();
         new
     }
@@ -57,11 +69,13 @@ impl Journal {
         let now = unix_ms();
         let entries = self.0.lock();
         let mut found: Vec<Finding> = Vec::new();
-        for (number, entry) in entries.iter().enumerate().rev().filter(|(_, entry)| entry.is_problem) {
+        for (number, (entry, _)) in entries.iter().enumerate().rev().filter(|(_, (entry, _))| entry.is_problem) {
             let since = now.saturating_sub(entry.at_ms);
             let end = WITH_END.iter().find(|(event, _)| *event == entry.event).map(|(_, end)| *end);
             let lasts = match end {
-                Some(end) => !entries.iter().skip(number).any(|later| later.event == end && later.about == entry.about),
+                Some(end) => {
+                    !entries.iter().skip(number).any(|(later, _)| later.event == end && later.about == entry.about)
+                }
                 None => since <= PROBLEM_LASTS.as_millis() as u64,
             };
             let is_known = found.iter().any(|known| known.kind == entry.event && known.about == entry.about);
@@ -72,6 +86,11 @@ impl Journal {
         }
         found
     }
+}
+
+fn cut(text: &mut String) {
+    let end = (0..=TEXT_BYTES_MAX).rev().find(|end| text.is_char_boundary(*end));
+    text.truncate(end.unwrap_or_default());
 }
 
 /// The time of day, in milliseconds since 1970.

@@ -1,6 +1,6 @@
 //! The metrics of a node, reported through the `metrics` facade. Install a recorder before the node starts.
 //!
-//! Labels never contain names of nodes or keys, because their number has no bound.
+//! Labels never contain keys, because their number has no bound. Only slow members are named, and at most a hundred.
 
 mod table;
 
@@ -10,11 +10,12 @@ use std::time::Duration;
 use metrics::{Histogram, counter, gauge, histogram};
 use swimring_forwarder::wire::Refusal as CallRefusal;
 use swimring_forwarder::{AdmissionStats, Outcome, Remembered, Running, Unsent, Why};
-use swimring_membership::ordered::OrderedMap;
+use swimring_membership::ordered::{OrderedMap, OrderedSet};
 use swimring_membership::{Roster, State, Stats};
 use swimring_proto::hello::{Class, Refusal};
 use swimring_proto::member_report::{EffectReport, MemoryUse};
 use swimring_proto::report::DataCounts;
+use swimring_proto::waits::PeerWait;
 
 pub use self::table::*;
 use super::labels::{LABEL_VALUES_MAX, LabelValues};
@@ -378,6 +379,19 @@ pub fn value_losses(count: u64) {
 /// Notes how many tombstones the store has dropped while a missing member needed them.
 pub fn observe_dropped_tombstones(total: u64) {
     counter!(DROPPED_TOMBSTONES).absolute(total);
+}
+
+/// `shown`: the members that have a series.
+pub(crate) fn observe_waits(shown: &mut OrderedSet<String>, waits: &[PeerWait]) {
+    for wait in waits {
+        if shown.len() < LABEL_VALUES_MAX {
+            shown.insert(wait.member.clone());
+        }
+    }
+    for member in shown.iter() {
+        let weight = waits.iter().find(|wait| wait.member == *member).map_or(0, PeerWait::weight);
+        gauge!(PEER_WAIT, "member" => member.clone()).set(f64::from(weight) / 100.0);
+    }
 }
 
 /// Notes how long a write to the directory with the `state` or the `values` takes.

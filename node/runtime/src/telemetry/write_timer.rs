@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use swimring_membership::Instant;
 use swimring_proto::member_report::SlowDisk;
+use swimring_proto::requests;
+use swimring_proto::waits::{DiskWait, WaitingTime};
 
 /// A busy disk that is healthy stays below this. The alert `SwimringSlowDisk` has the same limit.
 const SLOW_FROM: Duration = Duration::from_millis(750);
@@ -17,6 +19,7 @@ pub struct WriteTimer {
     running_since: Option<Instant>,
     last: Duration,
     before_last: Duration,
+    waiting: WaitingTime,
 }
 
 impl WriteTimer {
@@ -29,7 +32,16 @@ impl WriteTimer {
     pub fn end(&mut self, now: Instant) -> Duration {
         self.before_last = self.last;
         self.last = now.since(self.running_since.take().unwrap_or(now));
+        if self.last >= requests::SLOW_FROM {
+            self.waiting.add(now - self.last, now);
+        }
         self.last
+    }
+
+    /// What it costs the replies that wait for each write. `None` unless that lasts.
+    pub fn wait_report(&self, now: Instant) -> Option<DiskWait> {
+        let percent = self.waiting.percent(now);
+        (percent > 0).then_some(DiskWait { percent, write_ms: self.last.max(self.before_last).as_millis() as u64 })
     }
 
     pub(crate) fn was_last_slow(&self) -> bool {

@@ -1,4 +1,4 @@
-//! Passes on ICMP's "port unreachable", if it quotes a packet that this node has really sent there.
+//! Passes on ICMP's "port unreachable", if it quotes a packet that this node has really sent there, and packets that belie it.
 //!
 //! Connection ids are random, so only a machine on the path can quote one (RFC 9000, section 14.2.1).
 
@@ -6,9 +6,10 @@ use std::hash::BuildHasher;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use super::udp_filter::{CONNECTION_ID_BYTES, LONG_HEADER};
+use crate::lock::Lock;
 
 /// The first byte of a packet, and its connection id.
 pub(super) const QUOTED_BYTES: usize = 1 + CONNECTION_ID_BYTES;
@@ -40,16 +41,39 @@ impl From<PortUnreachable> for io::Error {
     }
 }
 
+/// What a port has found out about that of another node.
+#[derive(Copy, Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Finding {
+    Unreachable,
+    /// A packet from there has arrived after the error.
+    StillSends,
+}
+
+/// The last error, until a packet belies it.
+struct Refusal {
+    address: SocketAddr,
+    /// Whether the socket has been empty since. Until then, its packets may be the last ones of a dead process.
+    is_drained: bool,
+}
+
 /// Checks the errors of one port.
 pub(crate) struct ClosedPorts {
     /// The fingerprints of recent packets.
     sent: [AtomicU64; SLOTS],
-    report: Box<dyn Fn(SocketAddr) + Send + Sync>,
+    refusal: Lock<Option<Refusal>>,
+    /// Spares nearly all packets that lock.
+    has_refusal: AtomicBool,
+    report: Box<dyn Fn(SocketAddr, Finding) + Send + Sync>,
 }
 
 impl ClosedPorts {
-    pub(crate) fn reporting_to(report: impl Fn(SocketAddr) + Send + Sync + 'static) -> Arc<Self> {
-        Arc::new(Self { sent: [const { AtomicU64::new(0) }; SLOTS], report: Box::new(report) })
+    pub(crate) fn reporting_to(report: impl Fn(SocketAddr, Finding) + Send + Sync + 'static) -> Arc<Self> {
+        Arc::new(Self {
+            sent: [const { AtomicU64::new(0) }; SLOTS],
+            refusal: Lock::default(),
+            has_refusal: AtomicBool::new(false),
+            report: Box::new(report),
+        })
     }
 
     pub(super) fn note_sent(&self, address: SocketAddr, packet: &[u8]) {
@@ -61,7 +85,29 @@ impl ClosedPorts {
 
     pub(super) fn handle(&self, error: &PortUnreachable) {
         if fingerprint(error.address, &error.quoted).is_some_and(|fingerprint| self.knows(fingerprint)) {
-            (self.report)(error.address);
+            *self.refusal.lock() = Some(Refusal { address: error.address, is_drained: false });
+            self.has_refusal.store(true, Ordering::Relaxed);
+            (self.report)(error.address, Finding::Unreachable);
+        }
+    }
+
+    pub(super) fn note_empty_socket(&self) {
+        if self.has_refusal.load(Ordering::Relaxed)
+            && let Some(refusal) = &mut *self.refusal.lock()
+        {
+            refusal.is_drained = true;
+        }
+    }
+
+    /// The packet is for one of this node's connections.
+    pub(super) fn note_received(&self, from: SocketAddr, packet: &[u8]) {
+        if !self.has_refusal.load(Ordering::Relaxed) || packet[0] & LONG_HEADER != 0 {
+            return;
+        }
+        let belied = self.refusal.lock().take_if(|refusal| refusal.is_drained && refusal.address == from);
+        if belied.is_some() {
+            self.has_refusal.store(false, Ordering::Relaxed);
+            (self.report)(from, Finding::StillSends);
         }
     }
 
@@ -94,7 +140,7 @@ mod tests {
     #[test]
     fn only_an_error_that_quotes_a_connection_to_its_address_is_reported() {
         let (report, reported) = std::sync::mpsc::channel();
-        let ports = ClosedPorts::reporting_to(move |address| report.send(address).unwrap());
+        let ports = ClosedPorts::reporting_to(move |address, _| report.send(address).unwrap());
         let is_reported = |address: &str, packet: &[u8]| {
             ports.handle(&PortUnreachable::new(address.parse().unwrap(), packet));
             reported.try_recv().is_ok()
@@ -111,5 +157,22 @@ mod tests {
         assert!(!is_reported("10.0.0.1:1", &[0x42; 30]));
         assert!(!is_reported("10.0.0.1:1", &handshake));
         assert!(!is_reported("10.0.0.1:1", &[]));
+    }
+
+    #[test]
+    fn only_a_packet_that_has_arrived_after_an_error_belies_it() {
+        let (report, reported) = std::sync::mpsc::channel();
+        let ports = ClosedPorts::reporting_to(move |_, finding| report.send(finding).unwrap());
+        let address = "10.0.0.1:1".parse().unwrap();
+        let packet = [0x41; 30];
+        ports.note_sent(address, &packet);
+        ports.handle(&PortUnreachable::new(address, &packet));
+        ports.note_received(address, &packet);
+        ports.note_empty_socket();
+        ports.note_received("10.0.0.2:1".parse().unwrap(), &packet);
+        assert_eq!(Vec::from_iter(reported.try_iter()), [Finding::Unreachable]);
+
+        ports.note_received(address, &packet);
+        assert_eq!(Vec::from_iter(reported.try_iter()), [Finding::StillSends]);
     }
 }

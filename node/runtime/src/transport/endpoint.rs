@@ -16,6 +16,7 @@ use swimring_proto::peers::{ConnId, Goodbye};
 
 pub(crate) use self::backlog::Backlog;
 pub(crate) use self::dial_error::DialError;
+use self::fresh_ports::{Destination, FreshPorts};
 use super::closed_ports::ClosedPorts;
 use super::families;
 use super::keep_alive::{is_translated, keep_alive};
@@ -33,6 +34,7 @@ use crate::transport::udp_filter::{IdGenerator, Ids, QUIC_VERSION, UdpFilter};
 
 mod backlog;
 mod dial_error;
+mod fresh_ports;
 
 /// The shortest time between two stateless resets. A restarted node uses resets to tell up to 2,048 peers that their
 /// connections are gone. With quinn's default of 20 ms, the last peer would wait for 41 s. Resets cannot amplify
@@ -41,6 +43,9 @@ const RESET_EVERY: Duration = Duration::from_millis(1);
 
 /// How long a new peer may take for each step of the handshake and the hello.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// How long a dial that has reached this node itself waits for another node behind the same address.
+const OTHER_BACKEND_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Numbers all connections of this process, of both classes.
 static NEXT_CONN: AtomicU64 = AtomicU64::new(1);
@@ -97,6 +102,8 @@ pub(crate) struct Port {
     log_dedup: Arc<Once>,
     fingerprint: [u8; 16],
     keep_alive: KeepAlive,
+    fresh_ports: Arc<FreshPorts>,
+    relay: Option<Arc<Relay>>,
 }
 
 /// Starts the keep-alive of the connections that need one.
@@ -136,30 +143,49 @@ impl Port {
             relay.clone(),
             Arc::clone(&closed_ports),
         );
-        let mut config = EndpointConfig::new(Arc::new(ResetKey(keys.reset)));
-        let ids = keys.ids;
-        let of_ids = Arc::clone(system);
-        config.cid_generator(move || Box::new(IdGenerator { ids, system: Arc::clone(&of_ids) }));
-        // QUIC would randomise the fixed bit (greasing). Without that, the bit distinguishes packets from garbage.
-        config.grease_quic_bit(false).supported_versions(vec![QUIC_VERSION]).min_reset_interval(RESET_EVERY);
-        if class == Class::Calls {
-            config.max_udp_payload_size(CALLS_PACKET_BYTES_MAX).map_err(io::Error::other)?;
-        }
-        let mut seed = [0; 32];
-        system.random(&mut seed);
-        config.rng_seed(Some(seed));
+        let config = endpoint_config(class, keys, system)?;
         // Each attempt is accepted with a configuration of its own.
         let server = tls.server(class, address.ip());
         let endpoint =
             Endpoint::new_with_abstract_socket(config, Some(server), Arc::new(socket), Arc::clone(&runtime))?;
         let endpoint = Arc::new(Lock::new(Some(endpoint)));
         let weak = Arc::downgrade(&endpoint);
-        let watch =
-            SocketWatch { class, address, ids, relay, closed_ports, system: Arc::clone(system), endpoint: weak };
+        let fresh_ports = Arc::new(FreshPorts {
+            class,
+            ip: address.ip(),
+            keys,
+            system: Arc::clone(system),
+            closed_ports: Arc::clone(&closed_ports),
+            history: Lock::default(),
+        });
+        let watch = SocketWatch {
+            class,
+            address,
+            ids: keys.ids,
+            relay: relay.clone(),
+            closed_ports,
+            system: Arc::clone(system),
+            endpoint: weak,
+        };
         spawn(watch.run(failure));
         let clock = Clock::new(Arc::clone(system));
         let keep_alive = KeepAlive { port: address.port(), runtime };
-        Ok(Self { class, endpoint, tls, clock, log_dedup: Arc::default(), fingerprint: keys.fingerprint, keep_alive })
+        Ok(Self {
+            class,
+            endpoint,
+            tls,
+            clock,
+            log_dedup: Arc::default(),
+            fingerprint: keys.fingerprint,
+            keep_alive,
+            fresh_ports,
+            relay,
+        })
+    }
+
+    /// The addresses that this port reaches only through other members, although they answer gossip directly.
+    pub(crate) fn blocked_addresses(&self) -> Vec<SocketAddr> {
+        self.relay.as_ref().map(|relay| relay.blocked()).unwrap_or_default()
     }
 
     fn endpoint(&self) -> Option<Endpoint> {
@@ -185,13 +211,33 @@ impl Port {
         hello: Hello,
     ) -> Result<Established, DialError> {
         let accepted_by = self.tls.version();
-        let config = self.tls.client(self.class, address.ip(), expect);
+        let to = Destination { address, config: self.tls.client(self.class, address.ip(), expect) };
         let endpoint = self.endpoint().ok_or(quinn::ConnectError::EndpointStopping)?;
         if let Ok(local) = endpoint.local_addr() {
             families::check(local, address)?;
         }
-        let connection = endpoint.connect_with(config, address, "node.swimring")?.await?;
+        let connection = self.fresh_ports.connect(&endpoint, &to).await?;
         drop(endpoint);
+        let result = self.say_hello(connection, address, hello, accepted_by).await;
+        let is_oneself = matches!(result, Err(DialError::Refused(Refusal::Oneself)));
+        // A load balancer may send another flow to another node.
+        if is_oneself
+            && !self.clock.system().has_address(address.ip())
+            && let Ok(Some(fresh)) =
+                tokio::time::timeout(OTHER_BACKEND_TIMEOUT, self.fresh_ports.connect_from_fresh(&to)).await
+        {
+            return self.say_hello(fresh, address, hello, accepted_by).await;
+        }
+        result
+    }
+
+    async fn say_hello(
+        &self,
+        connection: Connection,
+        address: SocketAddr,
+        hello: Hello,
+        accepted_by: u64,
+    ) -> Result<Established, DialError> {
         let (mut send, mut recv) = connection.open_bi().await?;
         let asked = self.clock.now();
         let mut bytes = Vec::new();
@@ -305,6 +351,22 @@ impl Port {
     pub(crate) fn take(&self) -> Option<Endpoint> {
         self.endpoint.lock().take()
     }
+}
+
+fn endpoint_config(class: Class, keys: TransportKeys, system: &Arc<dyn System>) -> io::Result<EndpointConfig> {
+    let mut config = EndpointConfig::new(Arc::new(ResetKey(keys.reset)));
+    let ids = keys.ids;
+    let of_ids = Arc::clone(system);
+    config.cid_generator(move || Box::new(IdGenerator { ids, system: Arc::clone(&of_ids) }));
+    // QUIC would randomise the fixed bit (greasing). Without that, the bit distinguishes packets from garbage.
+    config.grease_quic_bit(false).supported_versions(vec![QUIC_VERSION]).min_reset_interval(RESET_EVERY);
+    if class == Class::Calls {
+        config.max_udp_payload_size(CALLS_PACKET_BYTES_MAX).map_err(io::Error::other)?;
+    }
+    let mut seed = [0; 32];
+    system.random(&mut seed);
+    config.rng_seed(Some(seed));
+    Ok(config)
 }
 
 /// Closes all connections, and waits for a moment until the peers know.
@@ -486,7 +548,7 @@ mod tests {
         let address = socket.local_addr();
         let tls = Tls::new(&identity(), IdleTimeouts::default(), Clock::new(Arc::clone(&system))).unwrap();
         let _port =
-            Port::open(Class::Gossip, socket, &system, tls, keys, None, ClosedPorts::reporting_to(drop)).unwrap();
+            Port::open(Class::Gossip, socket, &system, tls, keys, None, ClosedPorts::reporting_to(|_, _| {})).unwrap();
         let peer = UdpSocket::bind("127.0.0.1:0").unwrap();
         peer.set_read_timeout(Some(Duration::from_secs(5))).unwrap();
         let mut ids = IdGenerator { ids: keys.ids, system };

@@ -13,6 +13,7 @@ use quinn::AsyncUdpSocket;
 use quinn::udp::{RecvMeta, Transmit};
 use swimring_proto::detours::packet::{Envelopes, Header};
 use swimring_proto::detours::parts::{self, Reassembly};
+use swimring_proto::detours::searches::Signal;
 use swimring_proto::detours::{Detour, Detours};
 
 use super::system::Clock;
@@ -60,12 +61,53 @@ impl Relay {
         self.is_active.store(!detours.is_empty(), Ordering::Relaxed);
     }
 
+    /// Finds out whether a member answers through one of these others, and not directly.
+    pub(crate) fn search(&self, member: SocketAddr, relays: Vec<SocketAddr>) {
+        let mut detours = self.detours.lock();
+        detours.searches().begin(self.clock.now(), member, relays);
+        self.is_active.store(true, Ordering::Relaxed);
+    }
+
+    /// The members that such a search has found to answer only through a relay.
+    pub(crate) fn blocked(&self) -> Vec<SocketAddr> {
+        self.detours.lock().searches().blocked(self.clock.now()).collect()
+    }
+
+    fn send_due_probes(&self, socket: &dyn AsyncUdpSocket, member: SocketAddr) {
+        let Some(relays) = self.detours.lock().searches().poll_probes(self.clock.now(), member) else { return };
+        self.send_signal(socket, member, None, Signal::DirectProbe);
+        for relay in relays {
+            self.send_signal(socket, relay, Some(member), Signal::RelayedProbe);
+        }
+    }
+
+    /// `onwards`: where the member at `next` is to pass it on.
+    fn send_signal(&self, socket: &dyn AsyncUdpSocket, next: SocketAddr, onwards: Option<SocketAddr>, signal: Signal) {
+        let Some(from) = self.detours.lock().own() else { return };
+        let envelope = self.envelopes.seal(Header { from, to: onwards, is_answer: true }, &signal.encode());
+        // Probes are repeated.
+        _ = self.send_to(socket, next, &envelope);
+    }
+
+    /// `last`: the address from which the datagram has come.
+    fn handle_signal(&self, socket: &dyn AsyncUdpSocket, member: SocketAddr, last: SocketAddr, signal: Signal) {
+        match signal {
+            Signal::DirectProbe => self.send_signal(socket, last, None, Signal::DirectAnswer),
+            Signal::RelayedProbe => self.send_signal(socket, last, Some(member), Signal::RelayedAnswer),
+            Signal::DirectAnswer => self.detours.lock().searches().handle_direct_answer(member),
+            Signal::RelayedAnswer => {
+                self.detours.lock().searches().handle_relayed_answer(self.clock.now(), member, last)
+            }
+        }
+    }
+
     /// Sends packets through another member if that is their way. Returns `None` if they go directly.
     pub(crate) fn send(&self, socket: &dyn AsyncUdpSocket, transmit: &Transmit<'_>) -> Option<io::Result<()>> {
         if !self.is_active.load(Ordering::Relaxed) {
             return None;
         }
         let to = canonical(transmit.destination);
+        self.send_due_probes(socket, to);
         let (from, detour) = {
             let mut detours = self.detours.lock();
             let detour = detours.of(self.clock.now(), to);
@@ -86,6 +128,10 @@ impl Relay {
     /// Handles a relayed packet that has arrived: passes it on, or keeps it for quinn. Returns whether a member has sealed it.
     pub(crate) fn receive(&self, socket: &dyn AsyncUdpSocket, relay: SocketAddr, datagram: &[u8]) -> bool {
         let Some((header, packet)) = self.envelopes.open(datagram) else { return false };
+        if let Some(signal) = Signal::decode(packet).filter(|_| header.to.is_none()) {
+            self.handle_signal(socket, header.from, canonical(relay), signal);
+            return true;
+        }
         let now = self.clock.now();
         match header.to {
             Some(to) if self.detours.lock().may_relay(now, packet.len()) => {

@@ -175,7 +175,10 @@ impl UdpFilter {
         for datagram in buffer.chunks(stride.max(1)) {
             self.received.0.increment(1);
             match classify(datagram, self.ids) {
-                Kind::Expected => wanted = true,
+                Kind::Expected => {
+                    self.closed_ports.note_received(from, datagram);
+                    wanted = true;
+                }
                 Kind::UnknownConnection => {
                     self.no_connection.0.increment(1);
                     wanted = true;
@@ -238,6 +241,7 @@ impl AsyncUdpSocket for UdpFilter {
             }
             Poll::Pending => {
                 self.health.on_empty_poll();
+                self.closed_ports.note_empty_socket();
                 return Poll::Pending;
             }
         };

@@ -9,8 +9,8 @@ use std::io::{self, IoSliceMut};
 use std::net::SocketAddr;
 use std::os::fd::AsFd;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Once};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -56,7 +56,11 @@ impl UdpSocket {
             let granted = enlarge(&state, &socket)?;
             let address = socket.local_addr()?;
             let wanted = RECEIVE_BUFFER_BYTES;
-            tracing::info!(%address, granted, wanted, "opened a UDP socket; net.core.rmem_max limits its receive buffer");
+            // The limit is the same for all sockets, and failed dials open further ones.
+            static LOGGED: Once = Once::new();
+            LOGGED.call_once(|| {
+                tracing::info!(%address, granted, wanted, "opened a UDP socket; net.core.rmem_max limits its receive buffer");
+            });
         }
         let io = Arc::new(tokio::net::UdpSocket::from_std(socket)?);
         Ok(Self {

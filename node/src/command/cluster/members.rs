@@ -120,6 +120,8 @@ impl Row<'_> {
         let shown = |value: Option<String>| value.unwrap_or_else(|| "-".into());
         let number = |value: Option<u64>| shown(value.map(|value| value.to_string()));
         let cpu = |ms: u64| if has_rates { format!("{:.0}%", ms as f64 / 10.0) } else { cpu_time(ms) };
+        let requests = report.requests.as_ref();
+        let redis_errors = requests.map_or(0, |requests| requests.redis_errors);
         let report = report.basics.as_ref();
         let calls = report.map(|report| &report.calls);
         let data = report.and_then(|report| report.data.as_ref());
@@ -139,8 +141,10 @@ impl Row<'_> {
             phase.into(),
             format!("{:.1}%", line.share * 100.0),
             number(self.counts.calls),
-            number(calls.map(|calls| calls.failed + calls.not_executed + calls.unknown)),
-            shown(calls.and_then(|calls| calls.p99_us).map(short_time)),
+            number(calls.map(|calls| calls.failed + calls.not_executed + calls.unknown + redis_errors)),
+            shown(
+                calls.and_then(|calls| calls.p99_us).max(requests.and_then(|requests| requests.p99_us)).map(short_time),
+            ),
             number(self.counts.served),
             shown(self.counts.cpu_ms.map(cpu)),
             shown(data.map(|data| data.entries.to_string())),

@@ -8,7 +8,7 @@ use axum::extract::{Query, State};
 use serde::{Deserialize, Serialize};
 use swimring_membership::ordered::sort_by_key;
 use swimring_proto::report::Entry;
-use swimring_runtime::host::timestamp;
+use swimring_runtime::host::{LoggedEntry, timestamp};
 use swimring_runtime::telemetry::journal::unix_ms;
 
 use super::{DescribedEvent, Overviews};
@@ -47,10 +47,12 @@ pub struct Events {
 }
 
 /// [`Events`], with a sentence for each.
-#[derive(Serialize)]
-pub(super) struct DescribedEvents {
-    next: u64,
-    events: Vec<DescribedEvent>,
+#[derive(Serialize, Deserialize)]
+#[doc(hidden)]
+#[non_exhaustive]
+pub struct DescribedEvents {
+    pub next: u64,
+    pub events: Vec<DescribedEvent>,
 }
 
 #[derive(Deserialize)]
@@ -66,17 +68,23 @@ pub(super) async fn serve(
     let _turn = overviews.turn.lock().await;
     // Fetches earlier entries too, to recognise new ones that only repeat them.
     let mut entries = overviews.node.host.entries(after.saturating_sub(NOTICED_WITHIN_MS)).await;
-    sort_by_key(&mut entries, |(_, entry)| entry.at_ms);
-    let next = entries.last().map_or(after, |(_, entry)| entry.at_ms.max(after));
-    for (_, entry) in entries.iter_mut().filter(|(_, entry)| entry.event == "join_succeeded") {
+    sort_by_key(&mut entries, |logged| logged.entry.at_ms);
+    let next = entries.last().map_or(after, |logged| logged.entry.at_ms.max(after));
+    for LoggedEntry { entry, .. } in entries.iter_mut().filter(|logged| logged.entry.event == "join_succeeded") {
         entry.event = "joined".into();
     }
-    entries.retain(|(_, entry)| entry.is_problem || !HARMLESS.contains(&&*entry.event));
+    entries.retain(is_news);
     drop_repeated(&mut entries);
-    entries.retain(|(_, entry)| entry.at_ms > after);
+    entries.retain(|logged| logged.entry.at_ms > after);
     let events = entries.split_off(entries.len().saturating_sub(EVENTS_MAX));
-    let events = events.into_iter().map(|(node, entry)| event_of(node, entry).into()).collect();
+    let events = events.into_iter().map(describe).collect();
     Json(DescribedEvents { next, events })
+}
+
+/// A member that another one has merely discovered reports its own join.
+fn is_news(LoggedEntry { entry, parts, .. }: &LoggedEntry) -> bool {
+    let is_discovery = entry.event == "joined" && parts.fields.iter().any(|(name, _)| name == "discovered");
+    !is_discovery && (entry.is_problem || !HARMLESS.contains(&&*entry.event))
 }
 
 /// The members that have noted one occurrence of an event.
@@ -88,10 +96,10 @@ struct Witnesses {
 
 /// Keeps only the first report of each event, because many members see the same death. If one member reports an event about a member
 /// twice, it has happened again.
-fn drop_repeated(entries: &mut Vec<(String, Entry)>) {
+fn drop_repeated(entries: &mut Vec<LoggedEntry>) {
     // By event and subject.
     let mut seen: BTreeMap<(String, String), Witnesses> = BTreeMap::new();
-    entries.retain(|(node, entry)| {
+    entries.retain(|LoggedEntry { node, entry, .. }| {
         let about = entry.about.as_ref().unwrap_or(node);
         let witnesses = seen.entry((entry.event.clone(), about.clone())).or_default();
         let is_new = witnesses.names.is_empty()
@@ -113,12 +121,12 @@ const HARMLESS: [&str; 8] =
 /// The events that are about members. All others are problems.
 const ABOUT_MEMBERS: [&str; 5] = ["joined", "ready", "draining", "left", "down"];
 
-fn event_of(node: String, entry: Entry) -> ClusterEvent {
+fn describe(LoggedEntry { node, entry, parts }: LoggedEntry) -> DescribedEvent {
     let Entry { at_ms, event, about, text, .. } = entry;
     let is_about_members = ABOUT_MEMBERS.contains(&&*event);
     let kind = if is_about_members { event } else { "problem".into() };
     let about = about.or_else(|| is_about_members.then(|| node.clone()));
-    ClusterEvent { at: timestamp(at_ms / 1_000), node, kind, about, text }
+    DescribedEvent::of(ClusterEvent { at: timestamp(at_ms / 1_000), node, kind, about, text }, &parts)
 }
 
 #[cfg(test)]
@@ -129,7 +137,8 @@ mod tests {
     fn a_death_that_many_see_is_one_event_and_each_flap_is_another() {
         let entry = |node: &str, event: &str, at_ms: u64| {
             let about = Some("c".into());
-            (node.to_owned(), Entry { at_ms, event: event.into(), about, ..Entry::default() })
+            let entry = Entry { at_ms, event: event.into(), about, ..Entry::default() };
+            LoggedEntry { node: node.into(), entry, ..LoggedEntry::default() }
         };
         let mut entries = vec![
             entry("a", "down", 1_000),
@@ -142,10 +151,11 @@ mod tests {
             entry("b", "joined", 8_001),
         ];
         drop_repeated(&mut entries);
-        let left: Vec<(&str, u64)> = entries.iter().map(|(_, entry)| (&*entry.event, entry.at_ms)).collect();
+        let left: Vec<(&str, u64)> =
+            entries.iter().map(|LoggedEntry { entry, .. }| (&*entry.event, entry.at_ms)).collect();
         assert_eq!(left, [("down", 1_000), ("joined", 3_000), ("down", 6_000), ("joined", 8_000)]);
         // A problem that lasts is logged again and again.
-        let mut entries: Vec<(String, Entry)> = (1..9).map(|at| entry("a", "join_failed", at * 3_000)).collect();
+        let mut entries: Vec<LoggedEntry> = (1..9).map(|at| entry("a", "join_failed", at * 3_000)).collect();
         drop_repeated(&mut entries);
         assert_eq!(entries.len(), 1);
     }

@@ -1,31 +1,39 @@
-//! Turns log lines into sentences, for `swimring events` and the dashboard.
-//!
-//! Members of all releases send a line as one text, `message (field value, field value)`, so it is taken apart here. A
-//! line with an unknown message or field still keeps all its information.
+//! Turns the message and the fields of a log entry into sentences, for `swimring events` and the dashboard.
 
 use std::fmt::Write;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
+use swimring_proto::member_report::EntryParts;
 
 use super::ClusterEvent;
 
 /// An event as `/events` serves it: the fields of [`ClusterEvent`], and a sentence for people.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 #[doc(hidden)]
 #[non_exhaustive]
 pub struct DescribedEvent {
     #[serde(flatten)]
     pub event: ClusterEvent,
     /// Unless the event is a problem, this starts with the member that it is about. The dashboard relies on that.
+    /// Empty if an earlier release has served it without one.
+    #[serde(default)]
     pub sentence: String,
 }
 
 impl From<ClusterEvent> for DescribedEvent {
     fn from(event: ClusterEvent) -> Self {
+        Self::of(event, &EntryParts::default())
+    }
+}
+
+impl DescribedEvent {
+    pub(super) fn of(event: ClusterEvent, parts: &EntryParts) -> Self {
         let action = ACTIONS.iter().find(|(kind, hint, _)| event.kind == *kind && event.text.contains(hint));
         let sentence = match (&event.about, action) {
             (Some(member), Some((_, _, action))) => format!("{member} {action}"),
-            _ => describe_problem(&event.text),
+            // Members of 0.1.5 and earlier send only the whole line.
+            _ if parts.message.is_empty() => event.text.clone(),
+            _ => describe_problem(parts),
         };
         Self { event, sentence }
     }
@@ -125,58 +133,21 @@ const DETAILS: &[(&str, &str)] = &[
     ("work", "The work is {}"),
 ];
 
-/// Fields with free text, such as an application's error, which may contain what looks like another field.
-const CAUSES: [&str; 3] = ["problem", "refusal", "why"];
-/// The only fields that are logged after a cause.
-const AFTER_CAUSE: [&str; 3] = ["node", "seeds", "starts_again"];
-
-struct Field {
-    name: &'static str,
-    /// Its sentence in [`DETAILS`].
-    detail: &'static str,
-    value: String,
-}
-
-impl Field {
-    /// `None` unless the text starts with the name of a known field.
-    fn parse(text: &str) -> Option<Self> {
-        let (word, value) = text.split_once(' ')?;
-        let &(name, detail) = DETAILS.iter().find(|(name, _)| *name == word)?;
-        Some(Self { name, detail, value: value.into() })
-    }
-}
-
-fn describe_problem(line: &str) -> String {
-    let (message, fields) = split_line(line);
-    let mut message = message.to_owned();
+fn describe_problem(EntryParts { message, fields }: &EntryParts) -> String {
+    let mut message = message.clone();
     let mut details = String::new();
-    for Field { name, detail, value } in fields.into_iter().filter(|field| !field.value.is_empty()) {
-        match PHRASES.iter().find(|(field, phrase, _)| *field == name && message.contains(phrase)) {
-            Some((_, phrase, with_value)) => message = message.replacen(phrase, &with_value.replace("{}", &value), 1),
-            None => _ = write!(details, ". {}", detail.replace("{}", &value)),
+    for (name, value) in fields.iter().filter(|(_, value)| !value.is_empty()) {
+        let phrase = PHRASES.iter().find(|(field, phrase, _)| field == name && message.contains(phrase));
+        let detail = DETAILS.iter().find(|(field, _)| field == name);
+        match (phrase, detail) {
+            (Some((_, phrase, with_value)), _) => {
+                message = message.replacen(phrase, &with_value.replace("{}", value), 1)
+            }
+            (None, Some((_, detail))) => _ = write!(details, ". {}", detail.replace("{}", value)),
+            (None, None) => _ = write!(details, ". {name}: {value}"),
         }
     }
     message + &details
-}
-
-/// Splits a line into its message and its fields.
-fn split_line(line: &str) -> (&str, Vec<Field>) {
-    let mut splits = line.match_indices(" (").map(|(at, opening)| (&line[..at], &line[at + opening.len()..]));
-    let Some((message, list)) = splits.find(|(_, list)| Field::parse(list).is_some()) else {
-        return (line, Vec::new());
-    };
-    // The journal truncates a long line, which then lacks the closing parenthesis.
-    let list = list.strip_suffix(')').unwrap_or(list);
-    let mut fields: Vec<Field> = Vec::new();
-    for part in list.split(", ") {
-        let is_in_cause = fields.last().is_some_and(|last| CAUSES.contains(&last.name));
-        if let Some(field) = Field::parse(part).filter(|field| !is_in_cause || AFTER_CAUSE.contains(&field.name)) {
-            fields.push(field);
-        } else if let Some(last) = fields.last_mut() {
-            _ = write!(last.value, ", {part}");
-        }
-    }
-    (message, fields)
 }
 
 #[cfg(test)]
@@ -200,36 +171,34 @@ mod tests {
         }
     }
 
-    #[test]
-    fn the_fields_of_a_problem_become_prose() {
-        for (line, sentence) in [
-            ("this process was paused (stall_ms 6692)", "this process was paused for 6692 ms"),
-            (
-                "no seed has let this node in; trying again (why no answer yet, seeds a:1, b:1)",
-                "no seed has let this node in; trying again. Cause: no answer yet. Seeds tried: a:1, b:1",
-            ),
-            (
-                "refused a handshake (address g:1, problem not accepted (UnknownCA))",
-                "refused a handshake with g:1. Cause: not accepted (UnknownCA)",
-            ),
-            (
-                "a member cannot dial this node (UDP) (member b, address a:1)",
-                "b cannot dial this node (UDP). The address is a:1",
-            ),
-        ] {
-            assert_eq!(describe_problem(line), sentence);
-        }
+    fn sentence(message: &str, fields: &[(&str, &str)]) -> String {
+        let fields = fields.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect();
+        describe_problem(&EntryParts { message: message.into(), fields })
     }
 
     #[test]
-    fn errors_of_applications_truncated_lines_and_unknown_fields_lose_nothing() {
+    fn the_fields_of_a_problem_become_prose() {
+        assert_eq!(sentence("this process was paused", &[("stall_ms", "6692")]), "this process was paused for 6692 ms");
         assert_eq!(
-            describe_problem("a run of a job has failed (job mail, problem got {}, file ä is miss"),
-            "a run of the job mail has failed. Cause: got {}, file ä is miss"
+            sentence("no seed has let this node in; trying again", &[("why", "no answer yet"), ("seeds", "a:1, b:1")]),
+            "no seed has let this node in; trying again. Cause: no answer yet. Seeds tried: a:1, b:1"
         );
-        assert_eq!(describe_problem("failed (map m, colour red)"), "failed. The map is m, colour red");
-        for line in ["", " (", "no fields", "failed (colour red)"] {
-            assert_eq!(describe_problem(line), line);
-        }
+        assert_eq!(
+            sentence("refused a handshake", &[("address", "g:1"), ("problem", "not accepted (UnknownCA)")]),
+            "refused a handshake with g:1. Cause: not accepted (UnknownCA)"
+        );
+        assert_eq!(
+            sentence("a member cannot dial this node (UDP)", &[("member", "b"), ("address", "a:1")]),
+            "b cannot dial this node (UDP). The address is a:1"
+        );
+    }
+
+    #[test]
+    fn errors_of_applications_and_unknown_fields_lose_nothing() {
+        assert_eq!(
+            sentence("a run of a job has failed", &[("job", "mail"), ("problem", "got {}, node ä is missing")]),
+            "a run of the job mail has failed. Cause: got {}, node ä is missing"
+        );
+        assert_eq!(sentence("failed", &[("map", "m"), ("colour", "red")]), "failed. The map is m. colour: red");
     }
 }

@@ -87,6 +87,7 @@ impl From<StoreView> for ClusterView {
             name: name.clone(),
             address: None,
             joins,
+            stops: false,
             has_weight: true,
             has_collections: false,
             knows_lineage: false,

@@ -13,6 +13,7 @@ use swimring_proto::epochs::{Epoch, Lists};
 
 use self::claims::Claims;
 use self::clocks::Clocks;
+use self::filling::Filling;
 use self::lineage::OwnLineage;
 use self::links::Links;
 pub(crate) use self::message::Receipt;
@@ -30,6 +31,7 @@ mod adopting;
 mod claims;
 mod clocks;
 mod evidence;
+mod filling;
 mod frame;
 #[cfg(test)]
 mod golden;
@@ -86,8 +88,9 @@ pub(super) struct Epochs<W> {
     /// Until when each owner may read under this store's last confirmation, by the id of its process.
     leases: OrderedMap<u64, Instant>,
     clocks: Clocks,
-    /// The most copies that a value has asked for.
+    /// The most copies that the settings or a map have asked for.
     pub(super) wanted_copies: u8,
+    filling: Filling,
     /// An operator has given up the absent holders of the epochs before this one.
     given_up_before: Epoch,
     losses: PossibleLosses,
@@ -121,6 +124,7 @@ impl<W> Epochs<W> {
             leases: OrderedMap::new(),
             clocks: Clocks::default(),
             wanted_copies: 0,
+            filling: Filling::default(),
             given_up_before: 0,
             losses: PossibleLosses::default(),
             next_routine: Instant::ORIGIN,
@@ -152,6 +156,7 @@ impl<W> Epochs<W> {
         }
         let is_news = !view.places_like(&self.view) || chosen.lists.settled() != self.chosen.lists.settled();
         self.view = view;
+        self.note_copies(chosen.present.copies);
         self.chosen = chosen;
         self.begin_epoch(now, stored);
         self.share_lineage();
@@ -204,6 +209,7 @@ impl<W> Epochs<W> {
         self.links = Links::new(&[], self.links.last_request());
         self.transfers.cancel(|want| self.claims.adoptions.contains_key(&want));
         self.claims = Claims::default();
+        self.filling.end_epoch();
     }
 
     /// Ends permanently, so that the files can be complete.
@@ -239,6 +245,7 @@ impl<W> Epochs<W> {
     pub(super) fn poll_timeout(&self, now: Instant, stored: &Stored<W>) -> Option<Instant> {
         let timeouts = [
             self.poll_claims_timeout(now),
+            self.poll_filling_timeout(),
             self.links.poll_timeout(),
             self.waiters.poll_timeout(),
             self.lineage.notice_at,
@@ -261,6 +268,7 @@ impl<W> Epochs<W> {
         if self.lineage.notice_at.is_some_and(|at| at <= now) {
             self.send_notices(now, stored);
         }
+        self.advance_filling(now);
         let has_more = self.advance_claims(now, stored);
         let has_expired = self.sweep(now, stored);
         stored.entries.log.end_step();

@@ -37,7 +37,9 @@ impl<W> Replica<W> {
             Mode::Epochs(epochs, _) => epochs.copies_if_current().map(Replication::Uniform),
             Mode::Moving(_) => Some(Replication::ByEntry),
         };
-        self.mode.transfers_mut().handle_request(now, &mut self.stored, from, body, replication)
+        let answer = self.mode.transfers_mut().handle_request(now, &mut self.stored, from, body, replication);
+        self.stored.entries.are_moving = self.mode.transfers().is_active();
+        answer
     }
 
     pub(super) fn handle_transfer_answer(&mut self, now: Instant, id: u64, answer: RequestOutcome<'_>) {
@@ -47,6 +49,7 @@ impl<W> Replica<W> {
 
     pub(super) fn handle_transfer_timeout(&mut self, now: Instant) {
         let has_ended = self.mode.transfers_mut().handle_timeout(now);
+        self.stored.entries.are_moving &= self.mode.transfers().is_active();
         if has_ended && let Mode::Epochs(epochs, _) = &mut self.mode {
             epochs.drop_all_partial(&mut self.stored);
         }

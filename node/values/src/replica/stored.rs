@@ -31,6 +31,7 @@ pub mod cells;
 pub(super) mod clock;
 #[doc(hidden)]
 pub mod collection;
+pub(crate) mod copies;
 pub mod counter;
 pub(crate) mod durability;
 pub mod encoding;

@@ -23,7 +23,7 @@ const SAMPLE_ENTRIES: usize = 4_000;
 /// What outlasts an era.
 #[derive(Debug, Default)]
 pub(super) struct Switch {
-    /// The most copies that the settings or the values have asked for.
+    /// The most copies that the settings or the maps have asked for.
     pub(super) wanted_copies: u8,
     fitting_copies: u8,
     estimate_at: Instant,
@@ -63,7 +63,7 @@ impl<W> Replica<W> {
                 }
             }
         }
-        self.mode.transfers_mut().follow(&view);
+        self.mode.transfers_mut().follow(now, &view);
         self.take_transferred(now, &[]);
         self.saving.follow(&mut self.stored, &view);
     }
@@ -99,6 +99,7 @@ impl<W> Replica<W> {
         stored.entries.log.has_positions = true;
         let mut epochs = Epochs::new(stored, Arc::clone(view), Arc::clone(chosen), self.switch.last_request);
         epochs.wanted_copies = self.switch.wanted_copies;
+        epochs.note_copies(self.switch.wanted_copies);
         let (retired, callers) = moving.retire(stored);
         for (key_hash, caller) in callers {
             epochs.inherit(now, key_hash, caller);
@@ -186,7 +187,7 @@ impl<W> Replica<W> {
             let room = Room { entries: sum(|_| 1), bytes: sum(Entry::bytes) };
             room.entries == 0 || entries.fits(room, Level::Clients)
         };
-        self.switch.wanted_copies = sample().map(Entry::copies).fold(self.switch.wanted_copies, u8::max);
+        self.switch.wanted_copies = sample().map(Entry::demanded_copies).fold(self.switch.wanted_copies, u8::max);
         self.switch.fitting_copies = (0..=COPIES_MAX as u8).rfind(fits).unwrap_or(0);
     }
 }

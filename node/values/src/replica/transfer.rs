@@ -9,6 +9,7 @@ use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Instance, Instant};
 
 use self::disk::DiskWatch;
+use self::listing::Question;
 pub(super) use self::listing::Replication;
 pub(super) use self::manifest::{Comparison, Manifest, Named, Unit};
 #[cfg(feature = "fuzzing")]
@@ -92,7 +93,7 @@ pub(super) struct Transfers {
     active_until: Option<Instant>,
 }
 
-pub(super) fn has_sent(request: u64) -> bool {
+pub(crate) fn has_sent(request: u64) -> bool {
     request & OWN_REQUEST != 0
 }
 
@@ -115,7 +116,7 @@ impl Transfers {
     }
 
     /// Gives up what depends on absent processes.
-    pub(super) fn follow(&mut self, view: &ClusterView) {
+    pub(super) fn follow(&mut self, now: Instant, view: &ClusterView) {
         let in_flight = std::mem::take(&mut self.in_flight);
         for (id, (to, asked)) in in_flight {
             if view.has_other(to) {
@@ -125,7 +126,9 @@ impl Transfers {
             }
         }
         self.pulls.follow(view);
-        self.scans.follow(view);
+        if self.scans.follow(now, view) {
+            self.note_activity(now);
+        }
     }
 
     pub(super) fn note_write(&mut self, bytes: usize, took: Duration) {
@@ -211,9 +214,12 @@ impl Transfers {
     ) -> Vec<u8> {
         let answer = match Request::decode(body) {
             Some(Request::Piece(request)) => self.shipments.next_piece(now, stored, from, request),
-            Some(Request::List { change, first_group }) => replication
-                .and_then(|replication| self.list(now, stored, from, change, first_group, replication))
-                .map(|listing| encode(&listing)),
+            Some(Request::List { change, first_group }) => {
+                self.answer_list(now, stored, from, Question { change, leavers: Vec::new(), first_group }, replication)
+            }
+            Some(Request::ListWithout { leavers, change, first_group }) => {
+                self.answer_list(now, stored, from, Question { change, leavers, first_group }, replication)
+            }
             Some(Request::Prefill) if self.successors.is_none() => {
                 Some(encode(&self.scans.begin(now, from, Change::SourceLeaves)))
             }
@@ -223,6 +229,17 @@ impl Transfers {
             self.note_activity(now);
         }
         answer.unwrap_or_default()
+    }
+
+    fn answer_list<W>(
+        &mut self,
+        now: Instant,
+        stored: &Stored<W>,
+        to: Instance,
+        question: Question,
+        replication: Option<Replication>,
+    ) -> Option<Vec<u8>> {
+        Some(encode(&self.list(now, stored, to, &question, replication?)?))
     }
 
     pub(super) fn poll_timeout(&self) -> Option<Instant> {
@@ -246,7 +263,7 @@ impl Transfers {
         let has_ended = self.active_until.take_if(|until| *until <= now).is_some();
         if has_ended {
             self.staging = Staging::default();
-            self.scans = Scans::default();
+            self.scans.clear();
         }
         has_ended
     }

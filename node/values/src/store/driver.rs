@@ -23,7 +23,7 @@ use swimring_runtime::telemetry::metrics;
 use super::tombstones::TombstoneWarnings;
 use super::{Held, Replica, Store};
 use crate::replica::stored::encoding::encode;
-use crate::replica::{Outgoing, Receipt, RequestOutcome, is_segment};
+use crate::replica::{Outgoing, Receipt, RequestOutcome, is_segment, is_transfer};
 
 /// The service through which stores talk to each other.
 pub(crate) const SERVICE: &str = "swimring.store";
@@ -111,7 +111,8 @@ impl Store {
             if let Some((id, outcome)) = &answered {
                 replica.handle_answer(now, *id, Option::as_ref(outcome).map_or(RequestOutcome::Failed, answer_of));
             }
-            in_flight.extend(std::iter::from_fn(|| replica.poll_request(now)).map(|request| send(&calls, request)));
+            in_flight
+                .extend(std::iter::from_fn(|| replica.poll_request(now)).map(|request| send(&calls, now, request)));
             self.release(now, held);
             worked = calls.clock.now().since(now);
         }
@@ -199,13 +200,18 @@ impl Store {
 }
 
 /// The outcome is `None` if another process has replaced the receiver. That one would set its clock by the old request.
-async fn send(calls: &Arc<Calls>, Outgoing { id, to, body }: Outgoing) -> (u64, Option<Outcome<Bytes>>) {
+async fn send(calls: &Arc<Calls>, now: Instant, Outgoing { id, to, body }: Outgoing) -> (u64, Option<Outcome<Bytes>>) {
     let options = CallOptions::new(SERVICE, "store", body, REQUEST_TIMEOUT);
     let mut call = pin!(calls.call(options.at(to.node, Scope::Members).idempotent(true)));
     let is_replaced = || calls.view().member(to.node).is_some_and(|member| member.record.instance() != to);
     let response =
         poll_fn(|context| if is_replaced() { Poll::Ready(None) } else { call.as_mut().poll(context).map(Some) });
-    (id, response.await.map(|response| response.outcome))
+    let outcome = response.await.map(|response| response.outcome);
+    // No client waits for the pieces of a prefill.
+    if matches!(outcome, Some(Outcome::Ok(_))) && !is_transfer(id) {
+        calls.note_store_answer(to, now);
+    }
+    (id, outcome)
 }
 
 fn answer_of(outcome: &Outcome<Bytes>) -> RequestOutcome<'_> {

@@ -210,6 +210,7 @@ impl Keeper for Store {
         let now = self.now().unwrap_or_default();
         if let Some(saving) = self.saving() {
             report.slow_disks.extend(saving.state().write_timer.report(now, "values", &saving.directory));
+            report.disk_wait = saving.state().write_timer.wait_report(now).filter(|_| self.syncs());
         }
         report.lost_values = self.with(|replica| replica.lost_values(now, self.copies())).flatten();
         report.lost_writes = lost.map(|lost| LostWrites { count: lost.count, ago_s: now.since(lost.last).as_secs() });

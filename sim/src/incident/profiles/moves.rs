@@ -27,6 +27,9 @@ pub(super) fn draw(draft: &mut Draft, mode: Mode) {
         let lasts = draft.between(longest / 2, longest);
         draft.add(format!("at {at}ms {fault} for {lasts}ms"));
     }
+    if draft.percent(30) {
+        draft.add("options --copies 2");
+    }
 }
 
 /// Returns about how many milliseconds the data of one node takes to move.

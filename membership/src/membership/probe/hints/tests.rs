@@ -78,6 +78,19 @@ fn a_silent_member_with_a_closed_port_is_removed_after_a_short_probe() {
 }
 
 #[test]
+fn a_member_that_still_sends_well_after_the_error_stays() {
+    for (packet_after, is_removed) in [(5, true), (20, false)] {
+        let mut cluster = Cluster::of(3);
+        cluster.silence_target();
+        cluster.report_closed_port();
+        cluster.run(packet_after);
+        let address = cluster.nodes[TARGET].record().profile().calls;
+        cluster.nodes[LOCAL].handle_packet_from_closed_port(cluster.now, address);
+        assert_eq!(cluster.is_removed_after(500), is_removed);
+    }
+}
+
+#[test]
 fn a_member_that_answers_a_helper_stays() {
     let mut cluster = Cluster::of(3);
     cluster.is_cut = |from, to| (from, to) == (LOCAL, TARGET);

@@ -128,6 +128,8 @@ impl Session {
         let command = self.blocked.take()?;
         let is_endless = command.wait == Wait::Forever;
         let reply = self.run_blocking(*command).await.unwrap_or_else(|error| error);
+        // Waiting is what it is for, so that time does not count.
+        self.record_queued(self.now(), std::slice::from_ref(&reply));
         // Applications expect no timeout where they have set none.
         let is_unanswered = is_endless && reply == Reply::NullArray;
         self.is_over |= self.client.has_gone() || is_unanswered;

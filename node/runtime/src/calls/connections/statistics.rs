@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Instant, NodeId, Peer};
+use swimring_proto::view::View;
 
 use super::Connections;
 use crate::calls::Calls;
@@ -47,9 +48,13 @@ impl Connections {
         acknowledged.into_keys().collect()
     }
 
-    /// The peers that this node cannot connect to.
-    pub(crate) fn unreached(&self, now: Instant) -> Vec<Peer> {
-        self.peers().unreached(now).collect()
+    /// The peers that this node cannot connect to, or only through another member.
+    pub(crate) fn unreached(&self, now: Instant, view: &View) -> Vec<Peer> {
+        let blocked = self.port.blocked_addresses();
+        let relayed = view.members().filter(|member| blocked.contains(&member.record.profile().calls));
+        let mut unreached = BTreeSet::from_iter(relayed.map(|member| member.record.peer()));
+        unreached.extend(self.peers().unreached(now));
+        unreached.into_iter().collect()
     }
 }
 

@@ -195,6 +195,17 @@ table! {
     JOB_ENDED: Gauge = "swimring_job_last_run_timestamp_seconds" by (work) in Seconds, hidden;
     /// Commands that Redis clients have sent.
     REDIS_COMMANDS: Counter = "swimring_redis_commands_total";
+    /// Known commands of Redis clients, by whether their reply was `ok` or an `error`.
+    REDIS_CALLS: Counter = "swimring_redis_calls_total" by (command, outcome), hidden;
+    /// Errors that Redis clients have got, by their first word.
+    REDIS_ERRORS: Counter = "swimring_redis_errors_total" by (error), hidden;
+    /// Seconds from the start of a Redis command to its reply, for at most one with each name in each millisecond.
+    REDIS_SECONDS: Histogram = "swimring_redis_command_seconds" by (command) in Seconds, hidden;
+    /// Requests that took 0.1 s or more, of the kind `redis`, `service` or `actor`. They have waited for their `handler`, a
+    /// `peer`, a `disk` or a `move`.
+    SLOW_REQUESTS: Counter = "swimring_slow_requests_total" by (kind, name, waited_for), hidden;
+    /// The share of the time in which this node keeps waiting for a slow member. It counts twice if that member's process stalls.
+    PEER_WAIT: Gauge = "swimring_peer_wait_ratio" by (member), hidden;
     /// Commands of Redis clients that do not exist here.
     REDIS_REFUSED: Counter = "swimring_redis_refused_total" by (command);
     /// Logins of Redis clients with a wrong name or password.

@@ -61,7 +61,7 @@ impl<W> Epochs<W> {
 
     fn store_pulled(&mut self, now: Instant, stored: &mut Stored<W>, entry: Entry) {
         stored.hear_version(now, entry.version());
-        self.wanted_copies = self.wanted_copies.max(entry.copies());
+        self.wanted_copies = self.wanted_copies.max(entry.demanded_copies());
         stored.log_beyond_limit(|stored| stored.entries.replace_by(entry));
     }
 

@@ -298,7 +298,9 @@ impl<W> Epochs<W> {
     /// missed the claims of this epoch does not know yet whether they have omitted it.
     pub(super) fn may_drop_leftovers(&self) -> bool {
         let has_seen_claims = !self.claims.finished.is_empty();
-        self.is_active && self.chosen.lists.is_settled() && self.first_owned.is_some() && has_seen_claims
+        // With its usual copies, the cluster will need them here again.
+        let are_needless = self.chosen.lists.is_settled() && !self.lacks_copies();
+        self.is_active && are_needless && self.first_owned.is_some() && has_seen_claims
     }
 
     fn drop_leftovers(&mut self, stored: &mut Stored<W>, group: u16) {

@@ -102,7 +102,7 @@ impl<W> Epochs<W> {
         StoreStatus {
             readiness: Readiness::Ready,
             wanted_copies: self.wanted_copies.min(COPIES_MAX as u8),
-            fitting_copies: COPIES_MAX as u8,
+            fitting_copies: self.fitting_copies(),
             followed: Some(EpochId { era: self.positions.scheme.era, epoch: self.followed }),
             is_done: has_all && (!saves || saved_step >= self.claims.finished_in),
             silent: self.links.silent,
@@ -151,7 +151,7 @@ impl<W> Epochs<W> {
             copying: self.waiters.len(),
             repairing: 0,
             offering: self.claims.fetched_by_others.len(),
-            checking: self.claims.due.len() + usize::from(awaits_others),
+            checking: self.claims.due.len() + usize::from(awaits_others || self.lacks_copies()),
         }
     }
 

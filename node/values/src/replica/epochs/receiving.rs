@@ -15,6 +15,7 @@ use crate::replica::stored::Stored;
 use crate::replica::stored::arcs::{ArcId, Arcs, GROUPS};
 use crate::replica::stored::budget::Level;
 use crate::replica::stored::collection::Collection;
+use crate::replica::stored::copies::demanded_copies;
 use crate::replica::stored::counter::KEYS_WITH_KINDS;
 use crate::replica::stored::encoding::Item;
 use crate::replica::stored::entries::{Assembled, Change, Edited, Merged, Room};
@@ -224,7 +225,7 @@ impl<W> Epochs<W> {
             stored.entries.replace(frame.change_of(stored, item));
         }
         bundle.position.count = count;
-        self.wanted_copies = self.wanted_copies.max(item.copies);
+        self.wanted_copies = self.wanted_copies.max(demanded_copies(item.key.0, item.copies));
         stored.entries.log.note(arc.group, || PositionNote::Written(arc, count));
         self.links[frame.from].inbound.last_step = stored.durability.next_step();
         Some(())
@@ -272,7 +273,7 @@ impl<W> Epochs<W> {
     /// Only in an unstamped arc can the key have an entry already.
     fn merge(&mut self, now: Instant, stored: &mut Stored<W>, change: Change) {
         stored.hear_version(now, change.version);
-        self.wanted_copies = self.wanted_copies.max(change.copies);
+        self.wanted_copies = self.wanted_copies.max(demanded_copies(change.content.key(), change.copies));
         let theirs = (change.version, change.is_deleted, change.content.value());
         if stored.entries.compare(change.place, change.content.key(), theirs) == Merged::Newer {
             // Opening it later would hold up all commands.

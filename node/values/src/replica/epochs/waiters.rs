@@ -192,7 +192,7 @@ impl<W> Epochs<W> {
 
     /// Also renews the leases that are half over, so that the next reads do not wait.
     fn obstacle_to(&mut self, stored: &Stored<W>, need: Need) -> Option<Obstacle> {
-        if self.waiters.needed_copies.min(COPIES_MAX as u8) > self.chosen.present.copies {
+        if self.waiters.needed_copies.min(COPIES_MAX as u8) > self.acceptable_copies() {
             return Some(Obstacle::NextEpoch);
         }
         let mut obstacle = (!stored.durability.may_confirm(need.step)).then_some(Obstacle::Disk);

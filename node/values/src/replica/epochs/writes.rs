@@ -29,8 +29,8 @@ impl<W> Epochs<W> {
         let count = bundle.position.count;
         stored.entries.log.note(arc.group, || PositionNote::Written(arc, count));
         let entry = stored.entries.get_by_number(arc.group.into(), key).expect("it has just been written");
-        self.wanted_copies = self.wanted_copies.max(entry.copies());
-        self.waiters.needed_copies = self.waiters.needed_copies.max(entry.copies());
+        self.wanted_copies = self.wanted_copies.max(entry.demanded_copies());
+        self.waiters.needed_copies = self.waiters.needed_copies.max(entry.copies().min(self.wanted_copies));
         let take_patches = || places(bundle.holders).all(|place| self.view.takes_patches(self.links[place].process));
         let edits = edits.filter(|edits| !patch::is_patch(edits) || take_patches());
         let value = edits.map_or_else(|| entry.whole(), Cow::from);

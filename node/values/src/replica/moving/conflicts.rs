@@ -3,7 +3,7 @@
 //! The owner of a key counts, also what the receivers of its copies report, and each key counts once for each partition.
 //! A value that is merely older than another is no conflict.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use serde::{Deserialize, Serialize};
 use swimring_membership::Instant;
@@ -15,10 +15,12 @@ use crate::replica::stored::encoding::Item;
 use crate::replica::stored::entity::{self, Entity};
 use crate::replica::stored::entries::{Entry, PeerId};
 use crate::replica::stored::versions::{is_guess, written_at};
-use crate::replica::stored::{Access, Stored, counter};
+use crate::replica::stored::{Access, Stored, VersionRef, counter};
 
 /// Most keys that wait for the log. The count includes further ones.
 const UNLOGGED_MAX: usize = 10_000;
+/// How many of its latest writes a store recognises when they come back.
+const OWN_WRITES_MAX: usize = 16_384;
 
 /// The process that an entry comes from.
 #[derive(Copy, Clone, Debug, Default)]
@@ -73,6 +75,9 @@ pub(crate) struct Conflicts {
     /// The versions that this store has taken from other sides since then, by the number of their key.
     taken: BTreeMap<u64, Rival>,
     unlogged: Vec<KeyHash>,
+    /// The version and the key's number of each, in rising order. The beginning of a partition is only an estimate, so a
+    /// replica on the other side may have writes of this store that seem to be later.
+    own_writes: VecDeque<(u64, u64)>,
 }
 
 impl Conflicts {
@@ -84,6 +89,16 @@ impl Conflicts {
         if self.unlogged.len() < UNLOGGED_MAX {
             self.unlogged.push(key_hash);
         }
+    }
+
+    pub(super) fn note_own_write(&mut self, VersionRef { version, key, .. }: VersionRef) {
+        if self.own_writes.back().is_some_and(|(last, _)| version <= *last) {
+            return;
+        }
+        if self.own_writes.len() == OWN_WRITES_MAX {
+            self.own_writes.pop_front();
+        }
+        self.own_writes.push_back((version, key));
     }
 
     pub(super) fn forget_compared(&mut self) {
@@ -144,7 +159,10 @@ impl<W> Moving<W> {
         theirs: Rival,
     ) {
         let builds_on_it = self.conflicts.taken.get(&key).is_some_and(|taken| taken.is_of_same_side(theirs));
-        if stored.access(key_hash) != Access::Elsewhere && !builds_on_it {
+        let held = stored.entries.get_by_number(stored.group(key_hash).into(), key);
+        let follows_own_write = held.is_some_and(|held| held.version() > theirs.version)
+            && self.conflicts.own_writes.binary_search(&(theirs.version, key)).is_ok();
+        if stored.access(key_hash) != Access::Elsewhere && !builds_on_it && !follows_own_write {
             self.conflicts.count(now, key_hash, key);
         }
     }

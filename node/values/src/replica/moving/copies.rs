@@ -111,6 +111,9 @@ impl<W> Moving<W> {
     /// Sends a change of this node to the nodes that should have copies.
     pub(crate) fn copy(&mut self, now: Instant, key_hash: KeyHash, change: VersionRef, copies: u8, is_awaited: bool) {
         let holders = self.holders(key_hash, copies);
+        if !holders.is_empty() {
+            self.conflicts.note_own_write(change);
+        }
         for node in &holders {
             self.queue_change(*node, change);
         }

@@ -25,7 +25,7 @@ pub(crate) use self::eviction::{EVICTED_FOR, EVICTED_IN_CROWD_FOR, Evictions, Vi
 pub(crate) use self::expiry::SectionId;
 pub(crate) use self::followers::{Base, Lacked};
 use self::group::Group;
-pub(crate) use self::journal::{JournalStep, LARGE_BYTES_MIN};
+pub(crate) use self::journal::{JournalStep, LARGE_BYTES_MIN, Retention};
 pub(crate) use self::open::{Assembled, Edited};
 #[doc(hidden)]
 pub use self::ranks::rank_of;
@@ -273,6 +273,8 @@ pub struct Entries {
     forgotten: u64,
     /// The changes that still have to be saved.
     pub(crate) log: Log,
+    /// Whether other stores may be pulling entries.
+    pub(crate) are_moving: bool,
 }
 
 impl Entries {
@@ -291,6 +293,7 @@ impl Entries {
             uses: Uses::default(),
             forgotten: 0,
             log: Log::default(),
+            are_moving: false,
         }
     }
 

@@ -22,7 +22,7 @@ const ANSWER_BYTES_MAX: usize = 512 << 10;
 /// The caller of a write releases a longer answer once it has it. A shorter one is not worth another write.
 pub const KEPT_ANSWER_BYTES_MAX: usize = 1 << 10;
 /// The key of a map with so long a name would be longer than that of a receipt.
-const KEY_PREFIX: u8 = 0x7f;
+pub(super) const KEY_PREFIX: u8 = 0x7f;
 
 /// Names a write in all its attempts.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use swimring_membership::ordered::OrderedMap;
-use swimring_membership::{Formats, Founding, Instance, Instant, Name, NodeId, Phase, Record, State};
+use swimring_membership::{Formats, Founding, Instance, Instant, Name, NodeId, Phase, Record, State, StopStage};
 use swimring_proto::epochs::{List, Lists};
 use swimring_proto::view::View;
 use swimring_ring::Ring;
@@ -43,6 +43,8 @@ pub(crate) struct PresentMember {
     pub(crate) address: Option<SocketAddr>,
     /// Whether it is joining, and will own keys soon.
     pub(crate) joins: bool,
+    /// Whether it shuts down.
+    pub(crate) stops: bool,
     pub(crate) has_weight: bool,
     /// Whether its release knows collections, and takes their edits instead of whole values.
     pub(crate) has_collections: bool,
@@ -98,6 +100,7 @@ impl PresentMember {
             name: record.profile().name.clone(),
             address: Some(record.profile().gossip),
             joins: record.phase() == Phase::Joining,
+            stops: record.commitments().stop_stage != StopStage::Stays,
             has_weight: record.profile().weight > 0,
             has_collections: shares(Formats::COLLECTIONS),
             knows_lineage: shares(Formats::LINEAGE),
@@ -177,6 +180,12 @@ impl ClusterView {
     pub(crate) fn owners_with_transfers(&self) -> impl Iterator<Item = Instance> {
         let owners = self.ring.members().iter().filter_map(|member| self.others.get(&member.id));
         owners.filter(|owner| owner.has_transfers).map(|owner| owner.process)
+    }
+
+    /// The other owners that shut down.
+    pub(crate) fn leavers(&self) -> Vec<NodeId> {
+        let stopping = self.others.values().filter(|other| other.stops).map(|other| other.process.node);
+        stopping.filter(|node| self.is_owner(*node)).collect()
     }
 
     pub(crate) fn lapses(&self) -> u64 {

@@ -9,7 +9,7 @@ use super::message::Shipped;
 use crate::replica::stored::Stored;
 use crate::replica::stored::collection::{Collection, Kind, Pieces};
 use crate::replica::stored::encoding::Item;
-use crate::replica::stored::entries::{Assembled, Base, Change, Entry, JournalStep, LARGE_BYTES_MIN};
+use crate::replica::stored::entries::{Assembled, Base, Change, Entry, JournalStep, LARGE_BYTES_MIN, Retention};
 
 /// What the sender still has to encode of one version.
 #[derive(Debug)]
@@ -87,7 +87,7 @@ impl Arriving {
 
     pub(super) fn edit(&mut self, base: Base, edits: &[u8]) {
         self.assembled.collection.apply(edits);
-        self.assembled.journal.push(base, edits);
+        self.assembled.journal.push(base, edits, Retention::WhileMoving);
     }
 
     /// `None` if it is not what the sender has announced.
@@ -161,6 +161,16 @@ mod tests {
         moving.source.push(100);
         assert!(moving.stage() > 3_200_000, "the journal is shorter");
         assert!(moving.store() < 100);
+    }
+
+    #[test]
+    fn the_journal_grows_for_a_receiver_that_catches_up() {
+        let mut moving = ListMove::new();
+        moving.source.stored.entries.are_moving = true;
+        moving.stage();
+        moving.source.push(200);
+        assert!(moving.stage() < 1_700_000);
+        assert!(moving.store() < 1_700_000);
     }
 
     #[test]

@@ -33,6 +33,11 @@ fn requests_and_answers_keep_their_bytes() {
     let change = Change::ReceiverJoins { weight: 2, zone: Some("z".into()) };
     assert_golden(Request::List { change, first_group: 3 }, &[1, 0, 2, 1, 1, b'z', 3]);
     assert_golden(Change::SourceLeaves, &[1]);
+    let leavers = vec![NodeId::from_u128(22)];
+    assert_golden(
+        Request::ListWithout { leavers, change: Change::MoreCopies(4), first_group: 5 },
+        &[3, 1, 22, 2, 4, 5],
+    );
     assert_eq!(Request::Prefill.encode(), [65, 2]);
 
     assert_golden(Piece { time: 2, clock_ms: 3, is_last: true, bytes: Slice(&[4]) }, &[2, 3, 1, 1, 4]);

@@ -26,6 +26,23 @@ pub(crate) enum Replication {
     Uniform(u8),
 }
 
+impl Replication {
+    fn holders_of(self, entry: &Entry) -> usize {
+        match self {
+            Self::ByEntry => usize::from(entry.copies()) + 1,
+            Self::Uniform(copies) => usize::from(copies) + 1,
+        }
+    }
+}
+
+/// What a future holder wants to know.
+pub(super) struct Question {
+    pub(super) change: Change,
+    /// The owners that leave at the same time. Those that join need no forecast: they only take entries from the others.
+    pub(super) leavers: Vec<NodeId>,
+    pub(super) first_group: u16,
+}
+
 /// The cells of a group that each node gains.
 pub(super) type Receivers = OrderedMap<NodeId, CellsBySupplier>;
 type CellsBySupplier = OrderedMap<NodeId, Arcs>;
@@ -33,8 +50,9 @@ type CellsBySupplier = OrderedMap<NodeId, Arcs>;
 /// The placement before and after a change.
 struct Forecast<'a> {
     view: &'a ClusterView,
-    next: Ranking,
     replication: Replication,
+    next: Ranking,
+    next_replication: Replication,
 }
 
 impl Transfers {
@@ -43,22 +61,32 @@ impl Transfers {
         now: Instant,
         stored: &Stored<W>,
         to: Instance,
-        change: Change,
-        first_group: u16,
+        Question { change, leavers, first_group }: &Question,
         replication: Replication,
     ) -> Option<Listing> {
         let view = stored.view.as_ref().filter(|_| stored.entries.bytes() >= PREFILL_BYTES_MIN)?;
         let mut members = view.ring.members().to_vec();
+        members.retain(|member| !leavers.contains(&member.id));
+        let mut next_replication = replication;
         match change.clone() {
             Change::ReceiverJoins { weight, zone } => {
                 members.retain(|member| member.id != to.node);
                 members.push(RingMember { id: to.node, weight, zone });
             }
-            Change::SourceLeaves => members.retain(|member| member.id != stored.config.me),
+            Change::SourceLeaves => {
+                members.retain(|member| member.id != stored.config.me);
+                let successors = self.successors.as_mut()?;
+                let others = Vec::from_iter(leavers.iter().copied().filter(|leaver| *leaver != stored.config.me));
+                if successors.leavers != others {
+                    successors.leavers = others;
+                    successors.receivers.clear();
+                }
+            }
+            Change::MoreCopies(copies) => next_replication = Replication::Uniform(copies),
         }
-        let forecast = Forecast { view, next: view.ring.ranking_of(members), replication };
+        let forecast = Forecast { view, replication, next: view.ring.ranking_of(members), next_replication };
 
-        let mut groups = first_group..stored.config.layout.groups() as u16;
+        let mut groups = *first_group..stored.config.layout.groups() as u16;
         let mut manifests = Vec::new();
         let mut looked_at = 0;
         let mut bytes = 0;
@@ -68,7 +96,7 @@ impl Transfers {
         {
             let entries = stored.entries.group(group.into());
             looked_at += entries.len();
-            let gained = if change == Change::SourceLeaves {
+            let gained = if *change == Change::SourceLeaves {
                 let receivers = self.successors.as_mut()?.receivers.entry(group);
                 receivers.or_insert_with(|| forecast.receivers(stored, entries.iter())).get(&to.node).cloned()
             } else {
@@ -99,13 +127,8 @@ impl Forecast<'_> {
                 continue;
             }
             seen.insert(cell);
-            let copies = match self.replication {
-                Replication::ByEntry => entry.copies(),
-                Replication::Uniform(copies) => copies,
-            };
-            let replicas = usize::from(copies) + 1;
-            let present = self.view.ring.owners(entry.place(), replicas);
-            for next in self.next.owners(entry.place(), replicas) {
+            let present = self.view.ring.owners(entry.place(), self.replication.holders_of(entry));
+            for next in self.next.owners(entry.place(), self.next_replication.holders_of(entry)) {
                 if present.iter().all(|replica| replica.id != next.id) {
                     // A successor is usually in the zone of the leaver, and traffic between zones is slower and costs money.
                     let near_owner = present.first().filter(|owner| owner.zone == next.zone);

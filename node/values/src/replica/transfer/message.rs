@@ -24,13 +24,20 @@ pub(super) enum Request {
     List { change: Change, first_group: u16 },
     /// The sender is about to stop. Answered by a [`PrefillState`].
     Prefill,
+    /// With `Formats::PATCHES`: like `List`, if these owners leave as well.
+    ListWithout { leavers: Vec<NodeId>, change: Change, first_group: u16 },
 }
 
-/// A planned change of the ring.
+/// A planned change of the holders.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub(super) enum Change {
-    ReceiverJoins { weight: u16, zone: Option<String> },
+    ReceiverJoins {
+        weight: u16,
+        zone: Option<String>,
+    },
     SourceLeaves,
+    /// With `Formats::PATCHES`: all values get so many copies.
+    MoreCopies(u8),
 }
 
 #[derive(PartialEq, Debug, Serialize, Deserialize)]

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use swimring_membership::ordered::{OrderedMap, OrderedSet};
-use swimring_membership::{Instance, Instant};
+use swimring_membership::{Instance, Instant, NodeId};
 use swimring_ring::RingMember;
 
 use super::message::{Change, Listed, Listing, PrefillState, Request};
@@ -24,7 +24,11 @@ const REPEATED_AFTER: Duration = Duration::from_millis(250);
 const STALL_MAX: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Default)]
-pub(super) struct Scans(OrderedMap<Instance, Scan>);
+pub(super) struct Scans {
+    all: OrderedMap<Instance, Scan>,
+    /// The owners that shut down.
+    leavers: Vec<NodeId>,
+}
 
 #[derive(Debug)]
 struct Scan {
@@ -35,6 +39,8 @@ struct Scan {
     suppliers: OrderedSet<Instance>,
     is_asking: bool,
     is_done: bool,
+    /// Whether this pass has begun with another forecast.
+    is_outdated: bool,
     /// When it gives up, unless the source answers. `None` while it waits for its turn.
     deadline: Option<Instant>,
     pass_began: Instant,
@@ -51,11 +57,24 @@ impl Transfers {
         self.note_activity(now);
     }
 
+    /// Gets what this node will keep once all values have so many copies. Each call looks for further changes.
+    pub(crate) fn prefill_copies(&mut self, now: Instant, view: &ClusterView, copies: u8) {
+        let staying = view.owners_with_transfers().filter(|source| !self.scans.leavers.contains(&source.node));
+        for source in Vec::from_iter(staying) {
+            self.scans.all.insert(source, Scan::new(now, Change::MoreCopies(copies)));
+        }
+        self.note_activity(now);
+    }
+
+    pub(crate) fn is_prefilling(&self) -> bool {
+        self.scans.has_work()
+    }
+
     pub(super) fn poll_scan<W>(&mut self, now: Instant, stored: &Stored<W>) -> Option<(Instance, Request)> {
         // The budget is charged with the staged entries already.
         let has_room = stored.entries.fits_limits(self.staging.size(), Level::HalfReserve)
             && stored.entries.fits_budget(Room::default(), Level::HalfReserve);
-        for (source, scan) in self.scans.0.iter_mut().filter(|(_, scan)| !scan.is_done).take(SCANNED_MAX) {
+        for (source, scan) in self.scans.all.iter_mut().filter(|(_, scan)| !scan.is_done).take(SCANNED_MAX) {
             let is_pulling = scan.suppliers.iter().any(|supplier| self.pulls.has_work_at(*supplier));
             if scan.next_group.is_none() && !is_pulling {
                 scan.end_pass(now);
@@ -66,7 +85,13 @@ impl Transfers {
             let may_ask = !scan.is_done && !scan.is_asking && !has_backlog;
             if may_ask && let Some(first_group) = scan.next_group {
                 scan.is_asking = true;
-                return Some((*source, Request::List { change: scan.change.clone(), first_group }));
+                let change = scan.change.clone();
+                let leavers = self.scans.leavers.clone();
+                let knows_leavers = stored.view.as_ref().is_some_and(|view| view.takes_patches(*source));
+                if leavers.is_empty() || !knows_leavers {
+                    return Some((*source, Request::List { change, first_group }));
+                }
+                return Some((*source, Request::ListWithout { leavers, change, first_group }));
             }
         }
         None
@@ -79,7 +104,7 @@ impl Transfers {
         from: Instance,
         listing: Option<Listing>,
     ) {
-        let Some(scan) = self.scans.0.get_mut(&from).filter(|scan| !scan.is_done) else { return };
+        let Some(scan) = self.scans.all.get_mut(&from).filter(|scan| !scan.is_done) else { return };
         scan.is_asking = false;
         let Some(Listing { time, manifests, next_group }) = listing else {
             scan.is_done = true;
@@ -107,36 +132,51 @@ impl Transfers {
 impl Scans {
     /// Begins a scan unless the source has one, and returns how far that is.
     pub(super) fn begin(&mut self, now: Instant, source: Instance, change: Change) -> PrefillState {
-        let scan = self.0.entry(source).or_insert_with(|| Scan::new(now, change.clone()));
+        let scan = self.all.entry(source).or_insert_with(|| Scan::new(now, change.clone()));
         if scan.change != change {
             *scan = Scan::new(now, change);
         }
         scan.state()
     }
 
-    pub(super) fn follow(&mut self, view: &ClusterView) {
-        self.0.retain(|source, _| view.has_other(*source) && view.is_owner(source.node));
+    /// Returns whether scans begin again, because a further owner leaves.
+    pub(super) fn follow(&mut self, now: Instant, view: &ClusterView) -> bool {
+        self.all.retain(|source, _| view.has_other(*source) && view.is_owner(source.node));
+        let before = std::mem::replace(&mut self.leavers, view.leavers());
+        if self.leavers.iter().all(|leaver| before.contains(leaver)) {
+            return false;
+        }
+        for scan in self.all.values_mut() {
+            scan.repeat(now);
+        }
+        !self.all.is_empty()
     }
 
     pub(super) fn note_piece(&mut self, now: Instant, supplier: Instance, bytes: usize) {
-        for scan in self.0.values_mut().filter(|scan| scan.suppliers.contains(&supplier)) {
+        for scan in self.all.values_mut().filter(|scan| scan.suppliers.contains(&supplier)) {
             scan.pulled_bytes += bytes;
             scan.deadline = Some(now + STALL_MAX);
         }
     }
 
     pub(super) fn handle_timeout(&mut self, now: Instant) {
-        for scan in self.0.values_mut() {
+        for scan in self.all.values_mut() {
             scan.is_done |= scan.deadline.is_some_and(|deadline| deadline <= now);
         }
     }
 
+    pub(super) fn clear(&mut self) {
+        self.all.clear();
+    }
+
     pub(super) fn has_work(&self) -> bool {
-        self.0.values().any(|scan| !scan.is_done)
+        self.all.values().any(|scan| !scan.is_done)
     }
 
     pub(super) fn progress_of_join(&self) -> Option<Share> {
-        progress_of(self.0.values().filter(|scan| scan.change != Change::SourceLeaves).map(Scan::state))
+        progress_of(
+            self.all.values().filter(|scan| matches!(scan.change, Change::ReceiverJoins { .. })).map(Scan::state),
+        )
     }
 }
 
@@ -161,6 +201,7 @@ impl Scan {
             suppliers: OrderedSet::new(),
             is_asking: false,
             is_done: false,
+            is_outdated: false,
             deadline: None,
             pass_began: now,
             pulled_bytes: 0,
@@ -168,7 +209,19 @@ impl Scan {
         }
     }
 
+    fn repeat(&mut self, now: Instant) {
+        if self.is_done {
+            *self = Self::new(now, self.change.clone());
+        } else {
+            self.is_outdated = true;
+        }
+    }
+
     fn end_pass(&mut self, now: Instant) {
+        if self.is_outdated {
+            *self = Self::new(now, self.change.clone());
+            return;
+        }
         let pulled = std::mem::take(&mut self.pulled_bytes);
         let converges = self.pulled_in_last_pass.replace(pulled).is_none_or(|before| pulled < before / 2);
         let was_long = now.since(self.pass_began) >= REPEATED_AFTER && pulled >= super::pulls::PIECE_BYTES_MAX;

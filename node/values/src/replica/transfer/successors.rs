@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use swimring_membership::ordered::OrderedMap;
-use swimring_membership::{Instance, Instant};
+use swimring_membership::{Instance, Instant, NodeId};
 
 use super::listing::Receivers;
 use super::message::PrefillState;
@@ -20,6 +20,8 @@ pub(super) struct Successors {
     owners: OrderedMap<Instance, Successor>,
     /// By group. Otherwise this node would rank all its keys again for each owner.
     pub(super) receivers: OrderedMap<u16, Receivers>,
+    /// The further leavers with which `receivers` reckons.
+    pub(super) leavers: Vec<NodeId>,
 }
 
 #[derive(Debug)]

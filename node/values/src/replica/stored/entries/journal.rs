@@ -7,13 +7,30 @@ use super::Base;
 
 /// A smaller collection has no journal, and moves as one value.
 pub(crate) const LARGE_BYTES_MIN: usize = 1 << 20;
-/// A collection is at least so many times as large as its journal.
-const SIZE_RATIO: usize = 8;
+/// How much more than it adds one edit may remove, so that a long journal shrinks without holding up the store.
+const TRIMMED_BYTES_MAX: usize = 64 << 10;
 /// About how much memory a step takes besides its edits.
 const STEP_BYTES: usize = 64;
 
 /// Edits, and the version to which they applied.
 pub(crate) type JournalStep = (Base, Arc<[u8]>);
+
+/// How long a journal may get.
+#[derive(Copy, Clone, Debug)]
+pub(crate) enum Retention {
+    Usual,
+    /// A receiver may be catching up. With more edits than this, sending the collection again costs less.
+    WhileMoving,
+}
+
+impl Retention {
+    fn bytes_max(self, whole_bytes: usize) -> usize {
+        match self {
+            Self::Usual => whole_bytes / 8,
+            Self::WhileMoving => whole_bytes,
+        }
+    }
+}
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Journal {
@@ -23,15 +40,16 @@ pub(crate) struct Journal {
 
 impl Journal {
     /// Has to get every edit of its collection.
-    pub(crate) fn push(&mut self, base: Base, edits: &[u8]) {
+    pub(crate) fn push(&mut self, base: Base, edits: &[u8], retention: Retention) {
         let Base(_, whole_bytes) = base;
         if whole_bytes < LARGE_BYTES_MIN {
             *self = Self::default();
             return;
         }
         self.steps.push_back((base, edits.into()));
+        let bytes_max = retention.bytes_max(whole_bytes).max(self.bytes.saturating_sub(TRIMMED_BYTES_MAX));
         self.bytes += STEP_BYTES + edits.len();
-        while self.bytes > whole_bytes / SIZE_RATIO
+        while self.bytes > bytes_max
             && let Some((_, oldest)) = self.steps.pop_front()
         {
             self.bytes -= STEP_BYTES + oldest.len();

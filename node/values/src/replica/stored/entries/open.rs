@@ -10,7 +10,7 @@ use swimring_ring::KeyHash;
 
 use super::content::Content;
 use super::followers::{Base, Followers};
-use super::journal::{Journal, JournalStep};
+use super::journal::{Journal, JournalStep, Retention};
 use super::{Change, Entries, Entry, KeyValue, NEVER, PeerId, Room};
 use crate::replica::stored::budget::{Level, allocated};
 use crate::replica::stored::collection::{Collection, growth, index_bytes_max, is_large};
@@ -19,6 +19,8 @@ use crate::replica::stored::patch;
 
 /// About how much memory an open collection takes besides its key and its elements.
 const OPEN_BYTES: usize = 400;
+/// A long journal shrinks once the budget has less room than this, so that it refuses no write.
+const JOURNAL_MARGIN_BYTES: usize = 4 << 20;
 
 #[derive(Debug)]
 pub(super) struct Open {
@@ -188,12 +190,15 @@ impl Entries {
         if entry.collection().is_none() {
             self.keep_open(group, at, Collection::decode(entry.content.value())?);
         }
+        let keeps_edits = self.are_moving
+            && self.fits_budget(Room::for_bytes(JOURNAL_MARGIN_BYTES + edited.edits.len()), Level::Clients);
+        let retention = if keeps_edits { Retention::WhileMoving } else { Retention::Usual };
         let entry = &mut self.groups[group].entries[at];
         self.sums.count(entry, -1);
         let Content::Open(open) = &mut entry.content else { unreachable!("it has just been opened") };
         open.has_grown |= growth(edited.edits).0 > 0;
         open.collection.apply(edited.edits);
-        open.journal.push(base, edited.edits);
+        open.journal.push(base, edited.edits, retention);
         open.followers.note_edits(base, &entry.known_at, edited.edits);
         entry.forget_all();
         entry.version = edited.version;
