@@ -40,7 +40,17 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }}: one in a hundred calls for values takes {{ $value | humanizeDuration }} or more."
-          runbook: "Run `swimring top`, and look for a node without free CPU time. Then look for UDP packets that are lost because of a full buffer (RcvbufErrors). See docs/runbook.md#swimringcallsslow"
+          runbook: "Run `swimring status`, which names a slow member and slow requests. If all are slow, look for a lack of CPU time in `swimring top`. See docs/runbook.md#swimringcallsslow"
+
+      # A slow member also waits for the others, so it has to get a large part of all waiting.
+      - alert: SwimringSlowMember
+        expr: >-
+          sum by (job, member) (swimring_peer_wait_ratio) >= 0.2
+          and sum by (job, member) (swimring_peer_wait_ratio) > on (job) group_left () 0.4 * sum by (job) (swimring_peer_wait_ratio)
+        labels: { severity: warning }
+        annotations:
+          summary: "The other members keep waiting for {{ $labels.member }}."
+          runbook: "Run `swimring status`, which says whether its disk or its process is slow. See docs/runbook.md#slow_member"
 
       - alert: SwimringPortBlocked
         expr: sum by (job, instance) (increase(swimring_dials_failed_total{class="calls"}[5m])) > 0

@@ -326,3 +326,18 @@ tests:
           - { labels: '{alertname="SwimringJobLate"}', value: 1 }
           - { labels: '{alertname="SwimringJobFailed"}', value: 1 }
       - { expr: 'ALERTS', eval_time: 70m }
+
+  - name: only a member that stands out is named as slow
+    interval: 30s
+    input_series:
+      - { series: 'swimring_peer_wait_ratio{job="swimring", instance="a", member="c"}', values: "0x5 1.4x10 0.7x10" }
+      - { series: 'swimring_peer_wait_ratio{job="swimring", instance="b", member="c"}', values: "0x5 1.4x10 0.7x10" }
+      - { series: 'swimring_peer_wait_ratio{job="swimring", instance="c", member="a"}', values: "0x5 0.8x10 1.4x10" }
+      - { series: 'swimring_peer_wait_ratio{job="swimring", instance="c", member="b"}', values: "0x5 0.8x10 1.4x10" }
+    promql_expr_test:
+      - { expr: 'ALERTS', eval_time: 2m }
+      - expr: 'count by (alertname, member) (ALERTS{alertstate="firing"})'
+        eval_time: 3m
+        exp_samples:
+          - { labels: '{alertname="SwimringSlowMember", member="c"}', value: 1 }
+      - { expr: 'ALERTS', eval_time: 10m }
