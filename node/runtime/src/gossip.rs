@@ -122,19 +122,17 @@ pub(crate) struct Gossip {
     pub(crate) write_timer: Arc<Lock<WriteTimer>>,
     /// `None` unless the node is cordoned.
     pub(crate) cordon: Lock<Option<Cordon>>,
+    /// Where both ports report their ICMP errors.
+    pub(crate) closed_ports: Arc<ClosedPorts>,
 }
 
-impl Gossip {
-    /// Where a port reports its ICMP errors.
-    pub(crate) fn closed_ports(&self) -> Arc<ClosedPorts> {
-        let inbox = self.inbox.downgrade();
-        ClosedPorts::reporting_to(move |address, finding| {
-            if let Some(inbox) = inbox.upgrade() {
-                // Dropped if the thread is busy. Its timeouts then find the dead process.
-                _ = inbox.try_send(Input::Port(address, finding));
-            }
-        })
-    }
+fn closed_ports(clock: Clock, inbox: mpsc::WeakSender<Input>) -> Arc<ClosedPorts> {
+    ClosedPorts::reporting_to(clock, move |address, finding| {
+        if let Some(inbox) = inbox.upgrade() {
+            // Dropped if the thread is busy. Its timeouts then find the dead process.
+            _ = inbox.try_send(Input::Port(address, finding));
+        }
+    })
 }
 
 /// Members that ask this node to dial their port for calls, because they want to know whether it can be reached.
@@ -184,10 +182,19 @@ pub(crate) fn start(start: GossipStart) -> io::Result<(Gossip, ToDial)> {
         met_other_ca_at: Arc::default(),
         write_timer: Arc::clone(start.state.write_timer()),
         cordon: Lock::default(),
+        closed_ports: closed_ports(Clock::new(Arc::clone(&start.system)), inbox.downgrade()),
     };
     let runtime = DriverRuntime::new(has_threads)?;
     let port = runtime.within(|| {
-        Port::open(Class::Gossip, start.socket, &start.system, start.tls, start.keys, None, gossip.closed_ports())
+        Port::open(
+            Class::Gossip,
+            start.socket,
+            &start.system,
+            start.tls,
+            start.keys,
+            None,
+            Arc::clone(&gossip.closed_ports),
+        )
     })?;
     let driver = Driver {
         control: start.control,

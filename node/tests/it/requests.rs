@@ -28,14 +28,15 @@ fn a_slow_script_is_named_and_its_key_stays_out_of_json() {
     let testbed = Testbed::new();
     let [a] = testbed.cluster(REDIS);
     let mut client = RedisClient::of(&a);
-    for _ in 0..3 {
+    let mut log = String::new();
+    // In the first second of a node, they may have waited for their keys to move.
+    wait_until("status names the key, and the log the cause", || {
         assert!(!client.call(&["EVAL", SLOW_SCRIPT, "1", "secret-key", "secret-argument"]).is_error());
-    }
+        log = format!("{:?}", client.call(&["SLOWLOG", "GET", "1"]));
+        log.contains("waited for its handler") && a.stdout(&["status"]).contains("for the key secret-key")
+    });
 
-    let log = format!("{:?}", client.call(&["SLOWLOG", "GET", "1"]));
-    assert!(log.contains("secret-key") && log.contains("waited for its handler"), "{log}");
-    assert!(!log.contains("secret-argument"), "{log}");
-    wait_until("status names the key", || a.stdout(&["status"]).contains("for the key secret-key"));
+    assert!(log.contains("secret-key") && !log.contains("secret-argument"), "{log}");
     let json = a.stdout(&["status", "--json"]);
     assert!(json.contains("requests_slow") && !json.contains("secret-key"), "{json}");
     assert_eq!(talk(&a, "SLOWLOG RESET\nSLOWLOG LEN"), "+OK :0");

@@ -125,11 +125,13 @@ fn status_names_both_directories_of_a_slow_disk_until_it_is_quick_again() {
 fn a_node_with_a_silent_store_saves_its_work_before_others_begin_it() {
     with_cluster(MAJORITY, async |cluster| {
         let Cluster { sim, nodes, workload } = &cluster;
+        // Without the second cut, that node would relay the calls.
         sim.cut_calls_one_way(1, 2);
+        sim.cut_calls_one_way(0, 2);
         let writer = nodes[0].clone();
         sim.spawn_on(0, async move { write_all(&writer, 2).await });
         let dropped = || nodes.iter().find(|node| !node.is_ready());
-        sim.eventually("one of the two is dropped", async || dropped().is_some()).await;
+        sim.eventually("a node is dropped", async || dropped().is_some()).await;
         let node = dropped().unwrap();
         let runs = workload.saves_at(node).len();
         let saves = || workload.saves_at(node).into_iter().filter(|has_saved| *has_saved).count();

@@ -451,7 +451,7 @@ impl Prepared {
             tls.clone(),
             keys(Class::Calls),
             Some(relay),
-            gossip.closed_ports(),
+            Arc::clone(&gossip.closed_ports),
         )?;
         let peers = Peers::new(Class::Calls, peer, me.life, PeersConfig::calls(), rng.fork(1));
         let requests = Arc::default();

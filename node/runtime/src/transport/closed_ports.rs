@@ -4,10 +4,14 @@
 
 use std::hash::BuildHasher;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
 
+use swimring_membership::Instant;
+
+use super::system::Clock;
 use super::udp_filter::{CONNECTION_ID_BYTES, LONG_HEADER};
 use crate::lock::Lock;
 
@@ -15,6 +19,9 @@ use crate::lock::Lock;
 pub(super) const QUOTED_BYTES: usize = 1 + CONNECTION_ID_BYTES;
 /// How many connections are remembered. One only has to keep its slot for a round trip.
 const SLOTS: usize = 1_024;
+/// For how long after an error the packets of its host are reported, and how often.
+const WATCHED_FOR: Duration = Duration::from_secs(1);
+const REPORTED_EVERY: Duration = Duration::from_millis(2);
 
 /// The error with which a socket's receive reports that a host has refused a packet.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -49,29 +56,36 @@ pub(crate) enum Finding {
     StillSends,
 }
 
-/// The last error, until a packet belies it.
+/// The last error. Linux sends only six at once, so one about the port for gossip may be the only one.
 struct Refusal {
-    address: SocketAddr,
-    /// Whether the socket has been empty since. Until then, its packets may be the last ones of a dead process.
+    host: IpAddr,
+    at: Instant,
+    report_at: Instant,
+    /// Whether the socket for calls has been empty since. Until then, its packets may be the last ones of a dead process.
     is_drained: bool,
 }
 
-/// Checks the errors of one port.
+/// Checks the errors of both ports.
 pub(crate) struct ClosedPorts {
     /// The fingerprints of recent packets.
     sent: [AtomicU64; SLOTS],
     refusal: Lock<Option<Refusal>>,
     /// Spares nearly all packets that lock.
     has_refusal: AtomicBool,
+    clock: Clock,
     report: Box<dyn Fn(SocketAddr, Finding) + Send + Sync>,
 }
 
 impl ClosedPorts {
-    pub(crate) fn reporting_to(report: impl Fn(SocketAddr, Finding) + Send + Sync + 'static) -> Arc<Self> {
+    pub(crate) fn reporting_to(
+        clock: Clock,
+        report: impl Fn(SocketAddr, Finding) + Send + Sync + 'static,
+    ) -> Arc<Self> {
         Arc::new(Self {
             sent: [const { AtomicU64::new(0) }; SLOTS],
             refusal: Lock::default(),
             has_refusal: AtomicBool::new(false),
+            clock,
             report: Box::new(report),
         })
     }
@@ -85,9 +99,18 @@ impl ClosedPorts {
 
     pub(super) fn handle(&self, error: &PortUnreachable) {
         if fingerprint(error.address, &error.quoted).is_some_and(|fingerprint| self.knows(fingerprint)) {
-            *self.refusal.lock() = Some(Refusal { address: error.address, is_drained: false });
-            self.has_refusal.store(true, Ordering::Relaxed);
+            self.watch(error.address.ip().to_canonical());
             (self.report)(error.address, Finding::Unreachable);
+        }
+    }
+
+    fn watch(&self, host: IpAddr) {
+        let now = self.clock.now();
+        let mut last = self.refusal.lock();
+        let is_watched = last.as_ref().is_some_and(|last| last.host == host && now < last.at + WATCHED_FOR);
+        if !is_watched {
+            *last = Some(Refusal { host, at: now, report_at: now, is_drained: false });
+            self.has_refusal.store(true, Ordering::Relaxed);
         }
     }
 
@@ -99,14 +122,19 @@ impl ClosedPorts {
         }
     }
 
-    /// The packet is for one of this node's connections.
+    /// The packet is for one of this node's connections for calls.
     pub(super) fn note_received(&self, from: SocketAddr, packet: &[u8]) {
         if !self.has_refusal.load(Ordering::Relaxed) || packet[0] & LONG_HEADER != 0 {
             return;
         }
-        let belied = self.refusal.lock().take_if(|refusal| refusal.is_drained && refusal.address == from);
-        if belied.is_some() {
-            self.has_refusal.store(false, Ordering::Relaxed);
+        let now = self.clock.now();
+        let mut last = self.refusal.lock();
+        let Some(refusal) = last.as_mut().filter(|refusal| now < refusal.at + WATCHED_FOR) else {
+            return self.has_refusal.store(false, Ordering::Relaxed);
+        };
+        if refusal.is_drained && refusal.host == from.ip().to_canonical() && refusal.report_at <= now {
+            refusal.report_at = now + REPORTED_EVERY;
+            drop(last);
             (self.report)(from, Finding::StillSends);
         }
     }
@@ -136,11 +164,16 @@ fn fingerprint(address: SocketAddr, packet: &[u8]) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::transport::system::OperatingSystem;
+
+    fn clock() -> Clock {
+        Clock::new(Arc::new(OperatingSystem))
+    }
 
     #[test]
     fn only_an_error_that_quotes_a_connection_to_its_address_is_reported() {
         let (report, reported) = std::sync::mpsc::channel();
-        let ports = ClosedPorts::reporting_to(move |address, _| report.send(address).unwrap());
+        let ports = ClosedPorts::reporting_to(clock(), move |address, _| report.send(address).unwrap());
         let is_reported = |address: &str, packet: &[u8]| {
             ports.handle(&PortUnreachable::new(address.parse().unwrap(), packet));
             reported.try_recv().is_ok()
@@ -162,7 +195,7 @@ mod tests {
     #[test]
     fn only_a_packet_that_has_arrived_after_an_error_belies_it() {
         let (report, reported) = std::sync::mpsc::channel();
-        let ports = ClosedPorts::reporting_to(move |_, finding| report.send(finding).unwrap());
+        let ports = ClosedPorts::reporting_to(clock(), move |_, finding| report.send(finding).unwrap());
         let address = "10.0.0.1:1".parse().unwrap();
         let packet = [0x41; 30];
         ports.note_sent(address, &packet);
@@ -172,7 +205,7 @@ mod tests {
         ports.note_received("10.0.0.2:1".parse().unwrap(), &packet);
         assert_eq!(Vec::from_iter(reported.try_iter()), [Finding::Unreachable]);
 
-        ports.note_received(address, &packet);
+        ports.note_received("10.0.0.1:2".parse().unwrap(), &packet);
         assert_eq!(Vec::from_iter(reported.try_iter()), [Finding::StillSends]);
     }
 }

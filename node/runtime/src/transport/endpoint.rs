@@ -547,8 +547,8 @@ mod tests {
         let socket = system.bind("127.0.0.1:0".parse().unwrap()).unwrap();
         let address = socket.local_addr();
         let tls = Tls::new(&identity(), IdleTimeouts::default(), Clock::new(Arc::clone(&system))).unwrap();
-        let _port =
-            Port::open(Class::Gossip, socket, &system, tls, keys, None, ClosedPorts::reporting_to(|_, _| {})).unwrap();
+        let closed_ports = ClosedPorts::reporting_to(Clock::new(Arc::clone(&system)), |_, _| {});
+        let _port = Port::open(Class::Gossip, socket, &system, tls, keys, None, closed_ports).unwrap();
         let peer = UdpSocket::bind("127.0.0.1:0").unwrap();
         peer.set_read_timeout(Some(Duration::from_secs(5))).unwrap();
         let mut ids = IdGenerator { ids: keys.ids, system };

@@ -42,6 +42,7 @@ const RANDOM_BYTES: usize = 6;
 #[derive(Debug)]
 pub(crate) struct UdpFilter {
     socket: Arc<dyn AsyncUdpSocket>,
+    class: Class,
     ids: Ids,
     received: Count,
     not_quic: Count,
@@ -150,13 +151,14 @@ impl UdpFilter {
         relay: Option<Arc<Relay>>,
         closed_ports: Arc<ClosedPorts>,
     ) -> (Self, Failure) {
-        let class = class_name(class);
+        let label = class_name(class);
         let (health, failure) = SocketHealth::new();
-        let refused = |reason| Count(counter!(DATAGRAMS_REFUSED, "class" => class, "reason" => reason));
+        let refused = |reason| Count(counter!(DATAGRAMS_REFUSED, "class" => label, "reason" => reason));
         let filter = Self {
             socket,
+            class,
             ids,
-            received: Count(counter!(DATAGRAMS, "class" => class)),
+            received: Count(counter!(DATAGRAMS, "class" => label)),
             not_quic: refused("not_quic"),
             version: refused("version"),
             no_connection: refused("no_connection"),
@@ -176,7 +178,9 @@ impl UdpFilter {
             self.received.0.increment(1);
             match classify(datagram, self.ids) {
                 Kind::Expected => {
-                    self.closed_ports.note_received(from, datagram);
+                    if self.class == Class::Calls {
+                        self.closed_ports.note_received(from, datagram);
+                    }
                     wanted = true;
                 }
                 Kind::UnknownConnection => {
@@ -241,7 +245,9 @@ impl AsyncUdpSocket for UdpFilter {
             }
             Poll::Pending => {
                 self.health.on_empty_poll();
-                self.closed_ports.note_empty_socket();
+                if self.class == Class::Calls {
+                    self.closed_ports.note_empty_socket();
+                }
                 return Poll::Pending;
             }
         };
