@@ -25,7 +25,7 @@ pub mod identity_source;
 mod identity_text;
 pub(crate) mod keep_alive;
 pub(crate) mod quic_config;
-mod quic_runtime;
+pub(crate) mod quic_runtime;
 pub(crate) mod relay;
 mod save_directory;
 #[cfg(feature = "clients")]

@@ -281,7 +281,7 @@ pub(super) async fn run_single(
     // Writes for this node share a call as well: their copies then leave in the packets of the other calls.
     if owner != view.me().node || !is_read {
         drop(view);
-        let replies = sharing::ask(redis, Route { owner, database, is_read }, [command].into_iter(), &[]).await;
+        let replies = sharing::ask_one(redis, Route { owner, database, is_read }, command).await;
         return match replies {
             Ok(mut replies) => replies.pop()?,
             Err(failure) if is_read && failure.is_transient() && is_repeated() => None,

@@ -2,6 +2,9 @@
 //!
 //! The calls that leave together are a *round*. Commands wait for other tasks that are ready, and on a busy node for the [turn] of their round.
 
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
+
 use bytes::Bytes;
 use futures_util::future::join_all;
 use smallvec::SmallVec;
@@ -10,7 +13,7 @@ use swimring_membership::ordered::OrderedMap;
 use swimring_runtime::calls::lanes::yield_once;
 use swimring_runtime::lock::Lock;
 use swimring_values::store::Store;
-use tokio::sync::oneshot;
+use tokio::sync::{Mutex, oneshot};
 
 use self::turn::Turns;
 use super::calling::{Failure, call};
@@ -30,6 +33,8 @@ const BODY_BYTES_MIN: usize = 4 << 20;
 const BYTES_MAX: usize = 32 << 10;
 /// How often the sockets are polled for further commands before the calls leave.
 const POLLS_MAX: usize = 4;
+/// A busy node has a round with one client now and then too.
+const LONE_ROUNDS_OF_IDLE_NODE: usize = 8;
 
 /// Commands with the same route share a call.
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -57,6 +62,10 @@ struct Call {
 pub(crate) struct Sharing {
     open: Lock<Open>,
     turns: Turns,
+    /// How many rounds in a row have had only one client.
+    lone_rounds: AtomicUsize,
+    /// Held by the client that makes a call by itself.
+    lone_call: Mutex<()>,
 }
 
 #[derive(Default)]
@@ -71,6 +80,25 @@ pub(super) fn takes<'a>(redis: &Redis, commands: impl Iterator<Item = &'a Comman
     commands.flatten().map(|argument| argument.len() + 4).sum::<usize>() <= CLIENT_BYTES_MAX
         && redis.calls().body_bytes_max >= BODY_BYTES_MIN
         && redis.store().is_some_and(Store::has_collections)
+}
+
+/// Like [`ask`]. On an idle node the client makes the call itself, because no round would have anything to add.
+pub(super) async fn ask_one(redis: &Redis, route: Route, command: &Command) -> Replies {
+    let sharing = &redis.common.sharing;
+    if sharing.lone_rounds.load(Relaxed) >= LONE_ROUNDS_OF_IDLE_NODE
+        && let Ok(_lone_call) = sharing.lone_call.try_lock()
+    {
+        return Box::pin(ask_alone(redis, route, command)).await;
+    }
+    ask(redis, route, [command].into_iter(), &[]).await
+}
+
+async fn ask_alone(redis: &Redis, route: Route, command: &Command) -> Replies {
+    let mut batch = SharedBatch::new(route.database);
+    batch.push([command].into_iter(), &[]);
+    let tag = Bytes::copy_from_slice(routing_key(route.database, &command[1]));
+    let answers = call(redis.calls(), tag, batch.encode(unix_ms(&redis.calls().clock)), route.is_read).await?;
+    Ok(answers.into_iter().flatten().collect())
 }
 
 /// Adds commands to the next call to their owner. Those at one key hash have to be adjacent.
@@ -121,6 +149,8 @@ async fn send_all(redis: Redis) {
         yield_once().await;
     }
     let Open { calls, added } = std::mem::take(&mut *sharing.open.lock());
+    let lone_rounds = if added == 1 { sharing.lone_rounds.load(Relaxed) + 1 } else { 0 };
+    sharing.lone_rounds.store(lone_rounds, Relaxed);
     let me = redis.host().id();
     let mut others: SmallVec<[NodeId; 4]> =
         calls.keys().map(|route| route.owner).filter(|owner| *owner != me).collect();

@@ -22,6 +22,7 @@ use super::long_streams::exchanges::on_exchange;
 use super::long_streams::on_long_stream;
 use super::serving::{Body, CallSlot, on_call, turn_away};
 use crate::bodies::{BodyReader, BodyWriter, Duplex, DuplexCall, body};
+use crate::transport::quic_runtime::expect_further_writes;
 use crate::transport::stream_limits::{DUPLEX_BYTES, DUPLEX_MAX};
 
 /// The stream error code for a body that was cut off.
@@ -37,6 +38,7 @@ impl Sending {
     async fn write(&mut self, frame: &Frame<'_>, body: Bytes) -> Result<(), quinn::WriteError> {
         let mut head = Vec::new();
         frame.encode_head(body.len(), &mut head);
+        expect_further_writes();
         self.0.write_all_chunks(&mut [head.into(), body]).await
     }
 }
@@ -94,6 +96,7 @@ async fn exchange(
     mut recv: RecvStream,
 ) -> Result<(), Malformed> {
     let Opening { seq, frame } = opening;
+    expect_further_writes();
     if send.0.write_all_chunks(&mut [frame.head.into(), frame.body]).await.is_err() {
         return Ok(());
     }

@@ -107,8 +107,7 @@ async fn write(session: &Session, mut send: SendStream) {
             }
             if session.writers.expects_calls.swap(false, Ordering::Relaxed) {
                 session.calls.corks.next_removed().await;
-            } else if !session.link.lock().has_frames() {
-                // Only calls wait. Other tasks that are ready may add calls to the same packet.
+            } else if expects_further_calls(&session.link.lock()) {
                 yield_once().await;
             }
             continue;
@@ -128,6 +127,11 @@ async fn write(session: &Session, mut send: SendStream) {
     }
 }
 
+/// Whether other tasks that are ready may add calls to the next packet. Responses and a lone call leave at once.
+fn expects_further_calls(link: &Link<Token, Bytes>) -> bool {
+    !link.has_frames() && link.pending_count() > 1
+}
+
 /// Reads frames until the lane ends or carries invalid data.
 async fn read(session: &Session, mut recv: RecvStream) {
     let mut reader = Reader::new(session.clone());
@@ -136,9 +140,12 @@ async fn read(session: &Session, mut recv: RecvStream) {
     let mut from = 0;
     let mut to = 0;
     loop {
+        let mut has_waited = false;
         let read = std::future::poll_fn(|context| {
             reader.poll_waiting(context);
-            recv.poll_read(context, &mut buffer[to..])
+            let read = recv.poll_read(context, &mut buffer[to..]);
+            has_waited |= read.is_pending();
+            read
         });
         match read.await {
             // A lane must not end before its connection.
@@ -157,7 +164,7 @@ async fn read(session: &Session, mut recv: RecvStream) {
             if from < to && reader.has_waiting() {
                 // What these calls wait for, such as copies, has to leave before the next group begins. Then both ends work at the same time.
                 tokio::task::yield_now().await;
-            } else {
+            } else if from < to || !has_waited {
                 // Lets the writer send replies, and other tasks run, before the next group of frames.
                 yield_once().await;
             }

@@ -4,7 +4,7 @@
 //! Each error waits in a queue, which takes room in the receive buffer. It also fails the next send or receive once.
 
 use std::io::{self, IoSliceMut};
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::os::fd::AsRawFd;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -12,8 +12,8 @@ use std::task::{Context, Poll, ready};
 
 use nix::errno::Errno;
 use nix::sys::socket::{ControlMessageOwned, MsgFlags, SockaddrStorage, recvmsg, setsockopt, sockopt};
-use tokio::io::{Interest, Ready};
-use tokio::net::UdpSocket;
+use tokio::io::Interest;
+use tokio::io::unix::AsyncFd;
 
 use super::closed_ports::{PortUnreachable, QUOTED_BYTES};
 use crate::lock::Lock;
@@ -21,20 +21,20 @@ use crate::lock::Lock;
 /// Room for the error, and for the other control messages that quinn has asked for.
 const CONTROL_BYTES: usize = 512;
 
-type Arrival = Pin<Box<dyn Future<Output = io::Result<Ready>> + Send>>;
+type Arrival = Pin<Box<dyn Future<Output = io::Result<()>> + Send>>;
 
 /// The queue of one socket.
 pub(super) struct ErrorQueue {
-    socket: Arc<UdpSocket>,
+    socket: Arc<AsyncFd<UdpSocket>>,
     arrival: Lock<Arrival>,
 }
 
 impl ErrorQueue {
     /// If the system refuses the option, the queue stays empty.
-    pub(super) fn open(socket: &Arc<UdpSocket>) -> Self {
+    pub(super) fn open(socket: &Arc<AsyncFd<UdpSocket>>) -> Self {
         // A socket for IPv6 needs both options, because it may send to IPv4 addresses too.
         let mut enabled = setsockopt(socket, sockopt::Ipv4RecvErr, &true);
-        if socket.local_addr().is_ok_and(|address| address.is_ipv6()) {
+        if socket.get_ref().local_addr().is_ok_and(|address| address.is_ipv6()) {
             enabled = setsockopt(socket, sockopt::Ipv6RecvErr, &true).and(enabled);
         }
         if let Err(problem) = enabled {
@@ -50,7 +50,7 @@ impl ErrorQueue {
         *arrival = next_arrival(&self.socket);
         arrived?;
         context.waker().wake_by_ref();
-        match self.socket.try_io(Interest::ERROR, || self.read()) {
+        match self.socket.try_io(Interest::ERROR, |_| self.read()) {
             Ok(Some(error)) => Poll::Ready(Ok(error)),
             Err(problem) if problem.kind() != io::ErrorKind::WouldBlock => Poll::Ready(Err(problem)),
             _ => Poll::Pending,
@@ -77,9 +77,9 @@ impl std::fmt::Debug for ErrorQueue {
     }
 }
 
-fn next_arrival(socket: &Arc<UdpSocket>) -> Arrival {
+fn next_arrival(socket: &Arc<AsyncFd<UdpSocket>>) -> Arrival {
     let socket = Arc::clone(socket);
-    Box::pin(async move { socket.ready(Interest::ERROR).await })
+    Box::pin(async move { socket.ready(Interest::ERROR).await.map(drop) })
 }
 
 /// The sender of a "port unreachable". No other ICMP error has its number.

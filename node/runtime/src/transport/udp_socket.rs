@@ -7,7 +7,6 @@
 use std::future::Future;
 use std::io::{self, IoSliceMut};
 use std::net::SocketAddr;
-use std::os::fd::AsFd;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Once};
@@ -19,6 +18,7 @@ use quinn::{AsyncUdpSocket, UdpPoller};
 use rustix::io::Errno;
 use swimring_proto::hello::Class;
 use tokio::io::Interest;
+use tokio::io::unix::AsyncFd;
 
 #[cfg(target_os = "linux")]
 use super::icmp::{ErrorQueue, is_caused_by_icmp};
@@ -39,7 +39,7 @@ const SEND_AGAIN_AFTER: Duration = Duration::from_millis(1);
 /// A UDP socket driven by tokio.
 #[derive(Debug)]
 pub(crate) struct UdpSocket {
-    io: Arc<tokio::net::UdpSocket>,
+    io: Arc<AsyncFd<std::net::UdpSocket>>,
     state: UdpSocketState,
     /// Whether the send buffer was full.
     is_full: AtomicBool,
@@ -62,7 +62,9 @@ impl UdpSocket {
                 tracing::info!(%address, granted, wanted, "opened a UDP socket; net.core.rmem_max limits its receive buffer");
             });
         }
-        let io = Arc::new(tokio::net::UdpSocket::from_std(socket)?);
+        // Linux reports a socket as writable after each packet that it has sent, which would wake the thread for nothing.
+        #[expect(deprecated, reason = "its successor is `unsafe`, and the socket owns its descriptor, as that demands")]
+        let io = Arc::new(AsyncFd::with_interest(socket, Interest::READABLE)?);
         Ok(Self {
             #[cfg(target_os = "linux")]
             errors: ErrorQueue::open(&io),
@@ -72,10 +74,9 @@ impl UdpSocket {
         })
     }
 
-    /// Waits on a duplicate of the socket, because after one ICMP error tokio takes a socket for writable for ever.
+    /// Waits on a duplicate of the socket, which is watched only meanwhile.
     async fn writable(self: Arc<Self>) -> io::Result<()> {
-        let duplicate = self.io.as_fd().try_clone_to_owned();
-        match duplicate.and_then(|duplicate| tokio::net::UdpSocket::from_std(duplicate.into())) {
+        match self.io.get_ref().try_clone().and_then(tokio::net::UdpSocket::from_std) {
             Ok(duplicate) => duplicate.writable().await?,
             // The process has too many open files.
             Err(_) => tokio::time::sleep(SEND_AGAIN_AFTER).await,
@@ -141,9 +142,9 @@ impl AsyncUdpSocket for UdpSocket {
             return Poll::Ready(Err(error.into()));
         }
         for _ in 0..FALSE_ALARMS_MAX {
-            ready!(self.io.poll_recv_ready(context))?;
+            ready!(self.io.poll_read_ready(context))?.retain_ready();
             let mut received = 0;
-            let result = self.io.try_io(Interest::READABLE, || {
+            let result = self.io.try_io(Interest::READABLE, |_| {
                 received = self.state.recv((&self.io).into(), buffers, metas)?;
                 // With this error, tokio waits for the system to report the next packet.
                 if is_drained(received, buffers.len()) { Err(io::ErrorKind::WouldBlock.into()) } else { Ok(()) }
@@ -163,7 +164,7 @@ impl AsyncUdpSocket for UdpSocket {
     }
 
     fn local_addr(&self) -> io::Result<SocketAddr> {
-        self.io.local_addr()
+        self.io.get_ref().local_addr()
     }
 
     fn max_transmit_segments(&self) -> usize {
@@ -295,7 +296,7 @@ mod tests {
                 let received = tokio::time::timeout(Duration::from_secs(10), received).await;
                 missing -= received.expect("no packet is forgotten").unwrap();
                 if cfg!(target_os = "linux") && missing == 0 && count % BATCH_SIZE > 0 {
-                    let again = socket.io.try_io(Interest::READABLE, || -> io::Result<()> { panic!("it is empty") });
+                    let again = socket.io.try_io(Interest::READABLE, |_| -> io::Result<()> { panic!("it is empty") });
                     assert_eq!(again.unwrap_err().kind(), io::ErrorKind::WouldBlock);
                 }
             }

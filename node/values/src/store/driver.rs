@@ -97,8 +97,8 @@ impl Store {
                 biased;
                 Some(answered) = next_answer => Some(answered),
                 () = self.0.requests.notified() => {
-                    // Other tasks that are ready may add their changes to the same request.
-                    if self.with(Replica::awaited_changes) < Some(WORTH_A_REQUEST) {
+                    // Other tasks that are ready may add their changes to the same request. A lone write leaves at once.
+                    if self.with(Replica::awaited_changes).is_some_and(|awaited| awaited != 1 && awaited < WORTH_A_REQUEST) {
                         yield_once().await;
                     }
                     None

@@ -17,6 +17,7 @@ use tokio::io::{AsyncReadExt, ReadBuf};
 
 use super::Permits;
 use crate::bodies::Cut;
+use crate::transport::quic_runtime::expect_further_writes;
 
 /// The kind of a service's own messages.
 const OF_SERVICE: u8 = 0;
@@ -110,6 +111,7 @@ pub struct MessageWriter {
 impl MessageWriter {
     /// Waits while the reader is behind. Fails if the reader is gone.
     pub async fn write(&mut self, mut message: Encoded) -> Result<(), Cut> {
+        expect_further_writes();
         self.send.write_all(&message.start).await.map_err(|_| Cut)?;
         self.send.write_all_chunks(&mut message.rest).await.map_err(|_| Cut)
     }

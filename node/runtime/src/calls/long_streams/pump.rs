@@ -15,6 +15,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream
 use tokio_util::sync::CancellationToken;
 
 use crate::bodies::{BodyReader, BodyWriter};
+use crate::transport::quic_runtime::expect_further_writes;
 use crate::transport::system::Clock;
 
 /// The sender has written everything.
@@ -97,6 +98,7 @@ impl Pump {
                     let number = chunk.as_ref().map_or(CUT, |chunk| chunk.len() as u32);
                     let chunk = chunk.unwrap_or_default();
                     is_sent = chunk.is_empty();
+                    expect_further_writes();
                     send.write_all(&[&number.to_le_bytes(), &*chunk].concat()).await?;
                     self.note_activity();
                 }
