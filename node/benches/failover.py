@@ -156,7 +156,7 @@ def cells_of(rounds: list[Round], stores_values: bool) -> list[str | int]:
     return [
         f"{statistics.median(waits):.2f} s",
         f"{max(waits):.2f} s",
-        f"{statistics.median(result.disrupted_for for result in rounds):.1f} s",
+        f"{statistics.median(result.disrupted_for for result in rounds):.2f} s",
         max(result.failed_reads for result in rounds),
         max(result.unknown_writes for result in rounds),
         max(result.lost_writes for result in rounds) if stores_values else "-",

@@ -73,7 +73,9 @@ def cells_of(figure: Figure, values: Values, release: str | None) -> list[str]:
         cells += [f"{figure.peer}: {describe(values[PEER])}", describe_ratio(current, values[PEER])]
     else:
         cells += ["", ""]
-    if release:
+    if release and release not in values:
+        cells += ["", ""]
+    elif release:
         mark = " **worse**" if has_regressed(figure, current, values[release]) else ""
         cells += [describe(values[release]), describe_ratio(current, values[release]) + mark]
     return cells

@@ -13,6 +13,7 @@ from pathlib import Path
 from statistics import median
 from typing import NamedTuple
 
+import footprint
 import front
 import majority
 import pipelines
@@ -69,6 +70,7 @@ ROUTER_ROWS = {
     "forwarded, 128 bytes, to nginx": Figure("Forwarded `GET`, requests/s", "nginx without TLS"),
     "forwarded POST, 128 bytes, to nginx": Figure("Forwarded `POST`, requests/s", "nginx without TLS"),
     "forwarded, 100 kB, to nginx with TLS": Figure("Forwarded `GET` of 100 kB, requests/s", "nginx with TLS"),
+    "one connection, to nginx with TLS": Figure("Forwarded `GET`, one connection, requests/s", "nginx with TLS"),
     "local, to plain axum": Figure("Local `GET`, requests/s", "plain axum"),
 }
 
@@ -77,21 +79,26 @@ def measure_router(builds: list[Build]) -> Iterator[Sample]:
     for build in builds:
         report = output_of(build.path)
         for row, figure in ROUTER_ROWS.items():
-            [(ours, theirs)] = re.findall(rf"{row} +(\d+) +(\d+)", report)
-            yield Sample(figure, build.name, float(ours))
-            if build.name == CURRENT:
-                yield Sample(figure, PEER, float(theirs))
+            # The benchmark of a release may lack a row.
+            for ours, theirs in re.findall(rf"{row} +(\d+) +(\d+)", report):
+                yield Sample(figure, build.name, float(ours))
+                if build.name == CURRENT:
+                    yield Sample(figure, PEER, float(theirs))
+
+
+CALL_PEERS = {"tonic": "tonic without TLS", "futures": "bare quinn"}
 
 
 def measure_calls(builds: list[Build]) -> Iterator[Sample]:
-    options = ["--bench", "--json", "--rounds", "1", "--only", "swimring", "--only", "tonic"]
+    options = ["--bench", "--json", "--rounds", "1", *(f"--only={name}" for name in ["swimring", *CALL_PEERS])]
     for build in builds:
         report = output_of(build.path, *options, "--in-flight", "1", "--in-flight", "64")
         for row in json.loads(report)["rows"]:
-            figure = Figure(f"{row['in_flight']} in flight, calls/s", "tonic without TLS")
-            yield Sample(figure, build.name, median(result["per_second"] for result in row["swimring"]))
-            if build.name == CURRENT:
-                yield Sample(figure, PEER, median(result["per_second"] for result in row["tonic"]))
+            for name, peer in CALL_PEERS.items():
+                figure = Figure(f"{row['in_flight']} in flight, calls/s", peer)
+                yield Sample(figure, build.name, median(result["per_second"] for result in row["swimring"]))
+                if build.name == CURRENT:
+                    yield Sample(figure, PEER, median(result["per_second"] for result in row[name]))
 
 
 class FailoverMode(NamedTuple):
@@ -99,29 +106,31 @@ class FailoverMode(NamedTuple):
     system: str
     peer: str
     system_of_peer: str
+    column: str
 
 
 FAILOVER_MODES = [
-    FailoverMode("Default mode", "default", "Redis with Sentinel", "sentinel"),
-    FailoverMode("Majority mode", "majority", "etcd", "etcd"),
+    FailoverMode("Default mode", "default", "Redis with Sentinel", "sentinel", "longest wait"),
+    # The longest wait of etcd is only the timeout of the requests that went to its old leader.
+    FailoverMode("Majority mode", "majority", "etcd", "etcd", "disrupted for"),
 ]
 FAULTS = {"kill": "process killed", "vanish": "host vanishes"}
 
 
-def longest_wait(program: Path, system: str, fault: str) -> float:
+def failover_seconds(program: Path, system: str, fault: str, column: str) -> float:
     options = ["--systems", system, "--faults", fault, "--nodes", "3", "--rounds", "1"]
     report = output_of(HERE / "failover.py", program, *options)
-    [seconds] = re.findall(rf"\| {fault} +\| ([\d.]+) s", report)
-    return float(seconds)
+    [(longest, disrupted)] = re.findall(rf"\| {fault} +\| ([\d.]+) s +\| [\d.]+ s +\| ([\d.]+) s", report)
+    return float({"longest wait": longest, "disrupted for": disrupted}[column])
 
 
 def measure_failover(builds: list[Build]) -> Iterator[Sample]:
     for mode in FAILOVER_MODES:
         for fault, event in FAULTS.items():
-            figure = Figure(f"{mode.title}, {event}: longest wait, s", mode.peer, is_cost=True)
+            figure = Figure(f"{mode.title}, {event}: {mode.column}, s", mode.peer, is_cost=True)
             for build in builds:
-                yield Sample(figure, build.name, longest_wait(build.path, mode.system, fault))
-            yield Sample(figure, PEER, longest_wait(builds[0].path, mode.system_of_peer, fault))
+                yield Sample(figure, build.name, failover_seconds(build.path, mode.system, fault, mode.column))
+            yield Sample(figure, PEER, failover_seconds(builds[0].path, mode.system_of_peer, fault, mode.column))
 
 
 def measure_rebalancing(builds: list[Build]) -> Iterator[Sample]:
@@ -166,6 +175,30 @@ def measure_redis(builds: list[Build]) -> Iterator[Sample]:
                 result = redis.measure(redis.CASES[case], servers)
                 yield Sample(Figure(f"{title}, commands/s", "Redis"), name, result.per_second)
                 yield Sample(Figure(f"{title}, CPU µs", "Redis", is_cost=True), name, result.cpu_us)
+
+
+def measure_lone_requests(builds: list[Build]) -> Iterator[Sample]:
+    for build in builds:
+        report = output_of("unshare", "--net", "--map-root-user", HERE / "lone_requests.py", build.path)
+        rows = [json.loads(line) for line in report.splitlines()]
+        compared = {row["title"] for row in rows if row["system"] == "redis"}
+        for row in rows:
+            figure = Figure(f"{row['title']}, CPU µs", "Redis" if row["title"] in compared else "", is_cost=True)
+            if row["system"] == "swimring":
+                yield Sample(figure, build.name, row["cpu_us"])
+            elif build.name == CURRENT:
+                yield Sample(figure, PEER, row["cpu_us"])
+
+
+def measure_memory(builds: list[Build]) -> Iterator[Sample]:
+    def one_node(program: str) -> Cluster:
+        return Cluster(program, on_loopback(["a"]))
+
+    for case in footprint.CASES:
+        with clusters_beside(Redis(on_loopback(["a"])), builds, one_node) as contenders:
+            for name, servers in contenders.items():
+                figure = Figure(f"{case}, bytes", "Redis", is_cost=True)
+                yield Sample(figure, name, footprint.bytes_per_item(servers, case))
 
 
 def measure_etcd(builds: list[Build]) -> Iterator[Sample]:
@@ -213,6 +246,8 @@ PARTS = {
     "failover": Part(measure_failover, rounds=3, needs=["ip", "redis-server", "redis-sentinel", "etcd"]),
     "rebalancing": Part(measure_rebalancing, rounds=1, needs=["unshare", "ip", "tc", "nft"]),
     "redis": Part(measure_redis, rounds=5, needs=["redis-server", "redis-benchmark"]),
+    "lone": Part(measure_lone_requests, rounds=3, needs=["unshare", "ip", "redis-server", "redis-benchmark"]),
+    "memory": Part(measure_memory, rounds=1, needs=["redis-server"]),
     "etcd": Part(measure_etcd, rounds=5, needs=["etcd", "h2load", "redis-benchmark"]),
     "pipelines": Part(measure_pipelines, rounds=5, needs=["redis-server"]),
     "front": Part(measure_front_door, rounds=5, needs=["nginx", "wrk"]),

@@ -7,6 +7,7 @@
 //! | `swimring` | a call from one node to another, with mutual TLS |
 //! | `futures` | raw quinn: frames on long-lived streams, as many and batched in the same way as ours, with a future per request |
 //! | `batched` | raw quinn: the same frames without a future per request; each answered frame is replaced by a new one |
+//! | `two-hops` | like `batched`, but the server passes each frame on to a third end, as an owner does with a write |
 //! | `tonic` | unary gRPC calls without TLS, with tonic's defaults |
 //! | `redis` | `redis-benchmark` GET without pipelining or TLS; skipped with a message if Redis is not installed |
 //!
@@ -28,7 +29,7 @@ mod redis_get;
 mod tonic_unary;
 
 const BODY: usize = 128;
-const NAMES: [&str; 5] = ["swimring", "futures", "batched", "tonic", "redis"];
+const NAMES: [&str; 6] = ["swimring", "futures", "batched", "two-hops", "tonic", "redis"];
 
 #[derive(Parser)]
 struct Arguments {
@@ -92,6 +93,10 @@ fn start(name: &str) -> Option<Measure> {
         }
         "batched" => {
             let it = raw::Batched::start();
+            Box::new(move |in_flight, span| it.measure(in_flight, span))
+        }
+        "two-hops" => {
+            let it = raw::Batched::start_with_second_hop();
             Box::new(move |in_flight, span| it.measure(in_flight, span))
         }
         "tonic" => {

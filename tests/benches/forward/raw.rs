@@ -1,4 +1,4 @@
-//! The contenders `futures` and `batched`: quinn without Swimring, on as many long-lived streams. They show what the transport
+//! The contenders `futures`, `batched` and `two-hops`: quinn without Swimring, on as many long-lived streams. They show what the transport
 //! alone costs.
 
 use std::collections::HashMap;
@@ -17,19 +17,36 @@ use super::{BODY, drive, runtime};
 /// Two endpoints with streams between them. The server echoes every frame.
 struct Ends {
     client: Runtime,
-    _server: Runtime,
+    servers: Vec<Runtime>,
     streams: Vec<(SendStream, RecvStream)>,
 }
 
 impl Ends {
     fn start() -> Self {
+        Self::start_with(runtime(), Vec::new())
+    }
+
+    /// The server is the client of a further one.
+    fn start_with_second_hop() -> Self {
+        let Self { client, servers, streams } = Self::start();
+        let mut ends = Self::start_with(client, streams);
+        ends.servers.extend(servers);
+        ends
+    }
+
+    /// With `onward` streams, the server passes frames on instead of echoing them itself.
+    fn start_with(server: Runtime, mut onward: Vec<(SendStream, RecvStream)>) -> Self {
         let client = runtime();
-        let server = runtime();
         let (connection, accepted) = connect(&client, &server);
         server.spawn(async move {
             for _ in 0..LANES {
                 let (send, recv) = accepted.accept_bi().await.expect("the stream opens");
-                tokio::spawn(echo(send, recv));
+                if let Some((send_onward, recv_onward)) = onward.pop() {
+                    tokio::spawn(echo(send_onward, recv));
+                    tokio::spawn(echo(send, recv_onward));
+                } else {
+                    tokio::spawn(echo(send, recv));
+                }
             }
         });
         let streams = client.block_on(async {
@@ -43,14 +60,14 @@ impl Ends {
             }
             streams
         });
-        Self { client, _server: server, streams }
+        Self { client, servers: vec![server], streams }
     }
 }
 
 /// The contender with a future per request, which the answer wakes.
 pub(crate) struct Futures {
     client: Runtime,
-    _server: Runtime,
+    _servers: Vec<Runtime>,
     lane: Arc<RequestQueue>,
 }
 
@@ -63,13 +80,13 @@ struct RequestQueue {
 
 impl Futures {
     pub(crate) fn start() -> Self {
-        let Ends { client, _server, streams } = Ends::start();
+        let Ends { client, servers, streams } = Ends::start();
         let lane = Arc::new(RequestQueue::default());
         for (send, recv) in streams {
             client.spawn(write_batches(Arc::clone(&lane), send));
             client.spawn(read_answers(Arc::clone(&lane), recv));
         }
-        Self { client, _server, lane }
+        Self { client, _servers: servers, lane }
     }
 
     pub(crate) fn measure(&self, in_flight: usize, span: Duration) -> Figures {
@@ -96,15 +113,22 @@ impl Futures {
 /// The contender without a future per request. One write sends as many new frames as were echoed.
 pub(crate) struct Batched {
     client: Runtime,
-    _server: Runtime,
+    _servers: Vec<Runtime>,
     streams: Vec<Arc<tokio::sync::Mutex<(SendStream, RecvStream)>>>,
 }
 
 impl Batched {
     pub(crate) fn start() -> Self {
-        let Ends { client, _server, streams } = Ends::start();
+        Self::of(Ends::start())
+    }
+
+    pub(crate) fn start_with_second_hop() -> Self {
+        Self::of(Ends::start_with_second_hop())
+    }
+
+    fn of(Ends { client, servers, streams }: Ends) -> Self {
         let streams = streams.into_iter().map(|stream| Arc::new(tokio::sync::Mutex::new(stream))).collect();
-        Self { client, _server, streams }
+        Self { client, _servers: servers, streams }
     }
 
     pub(crate) fn measure(&self, in_flight: usize, span: Duration) -> Figures {

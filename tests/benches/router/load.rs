@@ -17,6 +17,7 @@ pub(crate) enum Client {
 #[derive(Copy, Clone)]
 pub(crate) struct Load<'a> {
     pub(crate) client: Client,
+    pub(crate) connections: usize,
     pub(crate) port: u16,
     pub(crate) key: &'a str,
     pub(crate) bytes: usize,
@@ -26,16 +27,20 @@ impl Load<'_> {
     /// Requests a second.
     pub(crate) fn rate(self) -> f64 {
         if self.client != Client::Http2 {
-            return number_beside(&self.wrk(64), "Requests/sec:", 1);
+            return number_beside(&self.wrk(), "Requests/sec:", 1);
         }
-        let report = run(Command::new("h2load").args(["-c64", &format!("-D{SECONDS}"), &self.url()]));
+        let report = run(Command::new("h2load").args([
+            &format!("-c{}", self.connections),
+            &format!("-D{SECONDS}"),
+            &self.url(),
+        ]));
         assert!(report.contains(" 0 failed"), "{report}");
         number_beside(&report, "req/s,", -1)
     }
 
     pub(crate) fn datagrams_of_lone_request(self) -> f64 {
         let before = datagrams_sent();
-        let requests = number_beside(&self.wrk(1), "requests", -1);
+        let requests = number_beside(&Self { connections: 1, ..self }.wrk(), "requests", -1);
         (datagrams_sent() - before) / requests
     }
 
@@ -43,9 +48,9 @@ impl Load<'_> {
         format!("http://127.0.0.1:{}/rooms/{}/{}", self.port, self.key, self.bytes)
     }
 
-    fn wrk(self, connections: usize) -> String {
+    fn wrk(self) -> String {
         let mut wrk = Command::new("wrk");
-        wrk.args(["-t1", &format!("-c{connections}"), &format!("-d{SECONDS}"), &self.url()]);
+        wrk.args(["-t1", &format!("-c{}", self.connections), &format!("-d{SECONDS}"), &self.url()]);
         if self.client == Client::Post {
             let script = directory().join("post.lua");
             let text = format!("wrk.method = 'POST' wrk.body = string.rep('x', {})", self.bytes);

@@ -19,15 +19,17 @@ fn main() {
         return application::serve(port.parse().expect("it is a port"), node);
     }
     let servers = Servers::start();
-    let small = |port| Load { client: Client::Get, port, key: &servers.key, bytes: 128 };
+    let small = |port| Load { client: Client::Get, connections: 64, port, key: &servers.key, bytes: 128 };
     let post = |port| Load { client: Client::Post, ..small(port) };
     let large = |port| Load { bytes: 100_000, ..small(port) };
+    let lone = |port| Load { connections: 1, ..small(port) };
     let http2 = Load { client: Client::Http2, ..small(servers.entry) };
 
     println!("requests a second with 64 connections: the median of {ROUNDS} rounds, and the range of the ratio");
     compare("forwarded, 128 bytes, to nginx", small(servers.entry), small(servers.nginx));
     compare("forwarded POST, 128 bytes, to nginx", post(servers.entry), post(servers.nginx));
     compare("forwarded, 100 kB, to nginx with TLS", large(servers.entry), large(servers.nginx_with_tls));
+    compare("one connection, to nginx with TLS", lone(servers.entry), lone(servers.nginx_with_tls));
     compare("forwarded from HTTP/2, to HTTP/1", http2, small(servers.entry));
     compare("local, to plain axum", small(servers.owner), small(servers.plain));
     println!("datagrams of a lone GET: {:.1}", small(servers.entry).datagrams_of_lone_request());
