@@ -5,6 +5,7 @@ mod allocator;
 mod args;
 mod dry_run;
 mod front;
+pub(super) mod image;
 mod journal;
 mod listeners;
 mod logging;
@@ -60,6 +61,8 @@ const GRACE: Duration = Duration::from_secs(5);
 /// How long the last node waits for a successor: so many times `--linger`, and at most the usual time that a new pod needs.
 const SUCCESSOR_WAIT_LINGERS: u32 = 3;
 const SUCCESSOR_WAIT_MAX: Duration = Duration::from_secs(30);
+/// Further workers would only wait for the lock of the store, even with nothing but reads.
+const WORKERS_MAX: usize = 8;
 /// How often a leaving node logs how many values are left.
 const REPORT_EVERY: Duration = Duration::from_secs(2);
 /// How often the node checks whether it still has a terminal.
@@ -74,6 +77,9 @@ pub(super) fn run(flags: NodeFlags, unused: &[UnusedVariable]) -> Result<ExitCod
         }
         Failure(WRONG_USAGE, problem)
     })?;
+    if image::lacks_credentials(&args.given) {
+        return Err(Failure(REFUSED, image::NO_CREDENTIALS.into()));
+    }
     let passed = PassedListeners::take().map_err(Failure::with(REFUSED))?;
     let (logging, log_writer) = logging::install(&args);
     for unused in unused {
@@ -98,7 +104,8 @@ pub(super) fn run(flags: NodeFlags, unused: &[UnusedVariable]) -> Result<ExitCod
 fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
     let mut builder = tokio::runtime::Builder::new_multi_thread();
     if std::env::var_os("TOKIO_WORKER_THREADS").is_none() {
-        builder.worker_threads(std::thread::available_parallelism().map_or(1, |all| all.get().div_ceil(2)));
+        let half = std::thread::available_parallelism().map_or(1, |all| all.get().div_ceil(2));
+        builder.worker_threads(half.min(WORKERS_MAX));
     }
     builder.enable_all().build()
 }

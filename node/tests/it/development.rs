@@ -16,6 +16,7 @@ use serde_json::Value;
 use crate::harness::example::program;
 use crate::harness::process::outcome;
 use crate::harness::{Node, PROGRAM, Process, TIMEOUT, Testbed, eventually, wait_for_agreement, wait_until};
+use crate::image::in_image;
 
 /// A project in the home directory of a user.
 struct Project<'a> {
@@ -268,6 +269,29 @@ fn the_mode_is_no_fallback_and_refuses_the_settings_of_production() {
         assert_refused(project.command(program("hello"), &[]), variable, value);
     }
     assert_refused(project.command(PROGRAM, &["node"]), "SWIMRING_HTTP", "0.0.0.0:0");
+    assert_refused(project.command(PROGRAM, &["dev"]), "SWIMRING_HTTP", "0.0.0.0:0");
+    assert_refused(project.command(PROGRAM, &["node"]), "SWIMRING_METRICS", "0.0.0.0:0");
+}
+
+#[test]
+fn the_image_runs_a_development_cluster_whose_redis_port_can_be_published_with_a_password() {
+    let home = Testbed::new();
+    let project = Project::new(&home, "shop");
+    let command = |arguments: &[&str]| {
+        let mut command = project.command(PROGRAM, arguments);
+        in_image(&mut command).env("SWIMRING_STATE", home.path_to("state"));
+        command
+    };
+    let (code, output) = outcome(&mut command(&["node"]));
+    assert!(code == Some(3) && output.contains("IMAGE dev"), "{output}");
+    let mut dev = command(&["dev", "--nodes", "1", "--redis", "0.0.0.0:0", "--metrics", "0.0.0.0:0"]);
+    let (code, output) = outcome(&mut dev);
+    assert!(code == Some(2) && output.contains("SWIMRING_REDIS_PASSWORD"), "{output}");
+
+    let _dev = project.start(dev.env("SWIMRING_REDIS_PASSWORD", "secret"));
+    project.wait_for("--askpass");
+    let (code, output) = outcome(&mut command(&["members"]));
+    assert_eq!(code, Some(0), "the image's health check fails: {output}");
 }
 
 #[test]

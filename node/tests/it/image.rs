@@ -7,7 +7,7 @@ use crate::tokens::{start, token_of};
 
 const CONTAINERFILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/deploy/Containerfile");
 
-fn in_image(command: &mut Command) -> &mut Command {
+pub(crate) fn in_image(command: &mut Command) -> &mut Command {
     let file = std::fs::read_to_string(CONTAINERFILE).expect("the file exists");
     let settings = file.lines().filter_map(|line| line.strip_prefix("ENV ")).flat_map(str::split_whitespace);
     command

@@ -62,6 +62,13 @@ impl Given {
         }
     }
 
+    /// Removes the value of an option that has no default.
+    pub fn clear(&mut self, id: &str) {
+        let setting = self.0.iter_mut().find(|setting| setting.row.id == id).expect("the table has this option");
+        setting.source = Source::Default;
+        setting.texts.clear();
+    }
+
     /// Sets each option for which `read` finds a variable that is not blank.
     pub fn set_variables(&mut self, read: impl Fn(&Row) -> Option<OsString>) {
         for row in ROWS.iter() {

@@ -1,9 +1,10 @@
 //! Starts the process of one node: turns the options of `swimring dev` into its own, with ports of its own.
 
 use std::ffi::OsString;
-use std::net::{SocketAddr, TcpListener};
+use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
+use std::time::Duration;
 
 use anyhow::Context;
 use swimring::Name;
@@ -19,11 +20,12 @@ use tokio::process::Command;
 use super::logs;
 use super::nodes::NODES_MAX;
 use crate::command::child_node::{ChildNode, Listening, node_command};
-use crate::command::node::{NodeArgs, NodeFlags, dry_run, explain};
+use crate::command::node::{NodeArgs, NodeFlags, dry_run, explain, image};
 use crate::command::screen::Screen;
 use crate::command::{Failure, REFUSED, WRONG_USAGE, own_program};
 
 const DEFAULT_NODES: usize = 3;
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(100);
 pub(super) const DEFAULT_LOG: &str = "error";
 /// The options that each node chooses for itself.
 const CHOSEN_BY_NODES: [&str; 2] = ["name", "admin"];
@@ -76,6 +78,7 @@ impl Launcher {
             return Err(Failure(WRONG_USAGE, text));
         }
         given.set("dev", Source::CommandLine, ["true"]);
+        image::prepare_development(&mut given);
         let parse =
             |given: &Given| NodeArgs::parse(given.clone()).map_err(|invalid| Failure(WRONG_USAGE, explain(invalid)));
         let nodes = count_nodes(wanted_nodes, parse(&given)?.options.save.as_deref());
@@ -119,7 +122,7 @@ impl Launcher {
     fn usual_address(&self, service: &DefaultService, launch: &Launch<'_>) -> Option<SocketAddr> {
         let first = SocketAddr::new(ANY_PORT.ip(), service.first_port);
         let address = launch.before.and_then(service.address_in).or_else(|| raised(first, launch.index))?;
-        (!self.is_reserved(address.port()) && TcpListener::bind(address).is_ok()).then_some(address)
+        (!self.is_reserved(address.port()) && is_free(address)).then_some(address)
     }
 
     /// Whether an option gives this port to some node, or to the user's application.
@@ -162,6 +165,11 @@ impl Launcher {
             Err(problem) => Err(logs::last_error(log).await.map_or(problem, anyhow::Error::msg)),
         }
     }
+}
+
+/// macOS lets a program bind a loopback address while another one listens on all addresses, and gives it that one's traffic.
+fn is_free(address: SocketAddr) -> bool {
+    TcpStream::connect_timeout(&address, CONNECT_TIMEOUT).is_err() && TcpListener::bind(address).is_ok()
 }
 
 fn registry_of(cluster: Option<Name>) -> anyhow::Result<Registry> {

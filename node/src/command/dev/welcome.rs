@@ -1,9 +1,11 @@
 //! Prints the addresses of the nodes, and commands to try.
 
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 
 use super::launcher::Launcher;
 use crate::command::child_node::{ChildNode, Listening};
+use crate::command::node::image::is_image;
 
 /// One address of a node, with the heading of its column.
 struct Url {
@@ -22,9 +24,14 @@ fn urls_of(node: &Listening) -> Vec<Url> {
     ];
     let mut urls = Vec::new();
     for (heading, scheme, address) in services {
-        urls.extend(address.map(|address| Url { heading, text: format!("{scheme}://{address}") }));
+        urls.extend(address.map(as_reached).map(|address| Url { heading, text: format!("{scheme}://{address}") }));
     }
     urls
+}
+
+/// Browsers refuse the address that stands for all.
+fn as_reached(address: SocketAddr) -> SocketAddr {
+    if address.ip().is_unspecified() { (Ipv4Addr::LOCALHOST, address.port()).into() } else { address }
 }
 
 /// There is at least one node.
@@ -41,10 +48,22 @@ pub(super) fn print(launcher: &Launcher, nodes: &[&ChildNode], has_keys: bool) {
         let pid = node.pid().unwrap_or_default().to_string();
         print_row(node.name(), &pid, urls_of(&node.listening).iter().map(|url| &*url.text));
     }
+    if is_image() {
+        return print_container_advice(&nodes[0].listening);
+    }
     outln!("\nTry these in another shell, in this directory:\n");
     print_commands(launcher, &nodes[nodes.len() - 1].listening);
     let advice = if has_keys { "Press k and a node's number to kill it" } else { "Try `kill -9 PID` too" };
     outln!("\n{advice}. Ctrl-C stops the cluster.\n");
+}
+
+fn print_container_advice(first: &Listening) {
+    outln!("\nThe host reaches the dashboards and Redis ports that you have published with -p. Try these there:\n");
+    outln!("  docker exec CONTAINER swimring status");
+    match first.redis.filter(|redis| !redis.ip().is_loopback()) {
+        Some(redis) => outln!("  redis-cli -p {} --askpass incr visits\n", redis.port()),
+        None => outln!("\nThe Redis ports are closed to the host. To open them, set SWIMRING_REDIS_PASSWORD.\n"),
+    }
 }
 
 fn print_row<'a>(name: &str, pid: &str, cells: impl Iterator<Item = &'a str>) {
@@ -63,7 +82,7 @@ fn print_commands(launcher: &Launcher, node: &Listening) {
     outln!("  {swimring} put greeting hello");
     outln!("  {swimring} lookup greeting");
     outln!("  curl http://{}/kv/greeting", node.http);
-    if let Some(redis) = node.redis {
+    if let Some(redis) = node.redis.map(as_reached) {
         outln!("  redis-cli -u redis://{redis} incr visits");
     }
     outln!("  {swimring} status");

@@ -11,10 +11,15 @@ use swimring_runtime::options::row::Row;
 use swimring_runtime::options::table::NodeOptions;
 use swimring_runtime::options::variables::set_variables;
 
+/// `None` outside the image.
+pub(super) fn default_listen() -> Option<&'static str> {
+    static OF_IMAGE: LazyLock<Option<String>> = LazyLock::new(|| set_variables().remove("SWIMRING_DEFAULT_LISTEN"));
+    OF_IMAGE.as_deref()
+}
+
 /// The default of an option in this process.
 pub(super) fn default_of(row: &Row) -> Option<&'static str> {
-    static OF_IMAGE: LazyLock<Option<String>> = LazyLock::new(|| set_variables().remove("SWIMRING_DEFAULT_LISTEN"));
-    if row.id == "listen" { OF_IMAGE.as_deref().or(row.default) } else { row.default }
+    if row.id == "listen" { default_listen().or(row.default) } else { row.default }
 }
 
 /// The address to advertise. `None` leaves it to the node, which takes the one that it listens on, or the one on the

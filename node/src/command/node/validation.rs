@@ -4,16 +4,23 @@ use std::net::SocketAddr;
 
 use swimring::server::redis::needs_password;
 use swimring_runtime::development::require_loopback;
+use swimring_runtime::options::given::Source;
 use swimring_runtime::options::table::NodeOptions;
 
 use super::args::NodeArgs;
 use super::passed_listeners::Service;
 
+/// The services that a development node may open to other machines: they need a password, or change nothing.
+const PUBLISHABLE: [&str; 3] = ["redis", "redis-tls", "metrics"];
+
 /// `services` has each address at which the node serves clients, also those that the service manager passes.
 pub(super) fn check(args: &NodeArgs, services: &[Service]) -> Result<(), String> {
     args.options.check()?;
+    // A variable or a file may have been forgotten on a server.
+    let is_dev_intended = args.given.setting("dev").source == Source::CommandLine;
     for Service { name, address } in services {
-        if let Some(address) = address.filter(|_| args.options.dev) {
+        let may_publish = is_dev_intended && PUBLISHABLE.contains(name);
+        if let Some(address) = address.filter(|_| args.options.dev && !may_publish) {
             require_loopback(name, address).map_err(|problem| problem.to_string())?;
         }
     }
