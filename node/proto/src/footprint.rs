@@ -1,4 +1,4 @@
-//! The formula for the most memory that a node with a store and without a memory budget takes. docs/operating.md states it.
+//! The formula for the most memory that a node with a store and without a memory budget takes. docs/limits.md states it.
 
 use super::report::DataCounts;
 

@@ -16,6 +16,7 @@ mod channels;
 pub mod clients;
 #[cfg(feature = "clients")]
 mod counts;
+#[cfg(feature = "clients")]
 mod delays;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;

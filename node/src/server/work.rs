@@ -1,5 +1,5 @@
 //! Owned work for applications in other languages: an event stream at the admin endpoint. The node offers the work while the stream
-//! is open. docs/work.md describes the protocol.
+//! is open. docs/job-behaviour.md describes the protocol.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;

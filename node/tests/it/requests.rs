@@ -39,5 +39,10 @@ fn a_slow_script_is_named_and_its_key_stays_out_of_json() {
     assert!(log.contains("secret-key") && !log.contains("secret-argument"), "{log}");
     let json = a.stdout(&["status", "--json"]);
     assert!(json.contains("requests_slow") && !json.contains("secret-key"), "{json}");
+
+    let script = SLOW_SCRIPT.replace('\n', " ");
+    talk(&a, &format!("EVAL \"return 1\" 1 {{a}}quick\nEVAL \"{script}\" 1 {{a}}slow"));
+    let log = format!("{:?}", client.call(&["SLOWLOG", "GET", "1"]));
+    assert!(log.contains("or a later script") || log.contains("{a}slow"), "{log}");
     assert_eq!(talk(&a, "SLOWLOG RESET\nSLOWLOG LEN"), "+OK :0");
 }

@@ -37,6 +37,7 @@ use self::stored::versions::EARLIEST_TIME;
 pub use self::stored::wakeups::WatcherId;
 pub use self::stored::{Access, Basis, GROUPS_LOG2, StoreConfig};
 use self::switching::Switch;
+#[cfg(feature = "store")]
 pub(crate) use self::transfer::has_sent as is_transfer;
 
 pub mod compat;

@@ -80,7 +80,7 @@ impl<'a> Sum<'a> {
                 "an actor takes one command at a time. `swimring top --keys` shows hot ones"
             }
             (Cause::Handler, RequestKind::Service) => "profile the handler, or trace its calls",
-            (Cause::Peer | Cause::Disk, _) => "look for a slow member or a broken link in `swimring status`",
+            (Cause::Peer | Cause::Disk, _) => "look for a slow member or a broken link",
             (Cause::Move, _) => "this ends with the failover or the rebalancing",
         };
         let is_alarming = self.is_alarming() && slowest.waited_for == Cause::Handler && 2 * slow >= *requests;

@@ -99,8 +99,8 @@ impl Survey {
             let full = fill(data).max(f64::from(budget_percent.unwrap_or(0)) / 100.0);
             let text = format!("the store of {name} is {:.0} % full", full * 100.0);
             let advice = match budget_percent {
-                Some(_) => "add members, or raise --memory, and --max-entries and --max-memory if you have set them; a full store refuses new values",
-                None => "add members, or raise --max-entries and --max-memory; a full store refuses new values",
+                Some(_) => "add members, or raise --memory, and --max-entries and --max-memory if you have set them; a full store refuses new values. `swimring data` there names the largest keys",
+                None => "add members, or raise --max-entries and --max-memory; a full store refuses new values. `swimring data` there names the largest keys",
             };
             (full >= NEARLY_FULL).then(|| problem(Severity::Warning, kinds::STORE_FULL, [name], text, advice))
         });

@@ -1,7 +1,7 @@
 //! Lists all values of a cluster in pages, ordered by their key hashes and then by their keys.
 //!
 //! That order does not depend on the members. All owners answer for a page under the same ring, so a key that moves is on exactly one.
-//! A key hash is read at one moment: for one page, or from a [snapshot](snapshots).
+//! A key hash is read at one moment: for one page, or from a snapshot (`snapshots.rs`).
 
 use std::sync::Arc;
 

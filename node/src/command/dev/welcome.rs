@@ -42,14 +42,17 @@ pub(super) fn print(launcher: &Launcher, nodes: &[&ChildNode], has_keys: bool) {
         }
         return;
     }
-    outln!("The development cluster {} runs on this machine only.\n", launcher.registry.cluster());
+    let first = &nodes[0].listening;
+    let is_published = [first.metrics, first.redis, first.redis_tls].iter().flatten().any(|at| !at.ip().is_loopback());
+    let reach = if is_published { ", and other machines can reach some of its ports" } else { " only" };
+    outln!("The development cluster {} runs on this machine{reach}.\n", launcher.registry.cluster());
     print_row("NODE", "PID", urls_of(&nodes[0].listening).iter().map(|url| url.heading));
     for node in nodes {
         let pid = node.pid().unwrap_or_default().to_string();
         print_row(node.name(), &pid, urls_of(&node.listening).iter().map(|url| &*url.text));
     }
     if is_image() {
-        return print_container_advice(&nodes[0].listening);
+        return print_container_advice(first);
     }
     outln!("\nTry these in another shell, in this directory:\n");
     print_commands(launcher, &nodes[nodes.len() - 1].listening);
@@ -82,8 +85,9 @@ fn print_commands(launcher: &Launcher, node: &Listening) {
     outln!("  {swimring} put greeting hello");
     outln!("  {swimring} lookup greeting");
     outln!("  curl http://{}/kv/greeting", node.http);
-    if let Some(redis) = node.redis.map(as_reached) {
-        outln!("  redis-cli -u redis://{redis} incr visits");
+    if let Some(redis) = node.redis {
+        let login = if redis.ip().is_loopback() { "" } else { " --askpass" };
+        outln!("  redis-cli -u redis://{}{login} incr visits", as_reached(redis));
     }
     outln!("  {swimring} status");
 }

@@ -1,5 +1,5 @@
 //! One application, served plain, wrapped at the owner, and wrapped at another node. Clients and handlers see the same in all three,
-//! except for the differences that `docs/router.md` lists.
+//! except for the differences that `docs/http-behaviour.md` lists.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

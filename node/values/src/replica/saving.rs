@@ -1,4 +1,4 @@
-//! What a store saves in files, and how it takes saved values back. docs/saving.md describes the files.
+//! What a store saves in files, and how it takes saved values back. `FILES.md` describes the files.
 //!
 //! The store adds each change to a `Log`, which the driver appends to a file. From time to time the store rewrites all
 //! entries, so that older files can go. At a start, [`reading`] replays the files, and `start` decides whether they are current.

@@ -34,11 +34,13 @@ pub(super) struct Unrecorded {
 pub(super) struct Suspect {
     definition: &'static Definition,
     first_words: Command,
+    /// Whether a later script may just as well be the slow one.
+    has_rival: bool,
 }
 
 impl Suspect {
     pub(super) fn new(definition: &'static Definition, command: &Command) -> Self {
-        Self { definition, first_words: command.iter().take(WORDS_KEPT).cloned().collect() }
+        Self { definition, first_words: command.iter().take(WORDS_KEPT).cloned().collect(), has_rival: false }
     }
 
     fn key(&self) -> Option<&Bytes> {
@@ -81,6 +83,8 @@ impl Unrecorded {
         self.commands.push_back(definition);
         if suspect.is_some() {
             self.suspect = suspect;
+        } else if let Some(known) = &mut self.suspect {
+            known.has_rival |= definition.is_some_and(|definition| definition.spec.keys == Keys::Script);
         }
     }
 }
@@ -165,13 +169,20 @@ impl Session {
         };
         let key = suspect.key().map(|key| &**key);
         let statistics = &redis.common.statistics;
-        statistics.meter_of(calls, suspect.definition).note_slow(began + took, took, cause, key);
+        statistics.meter_of(calls, suspect.definition).note_slow(
+            began + took,
+            took,
+            cause,
+            key.filter(|_| !suspect.has_rival),
+        );
 
         let mut words = vec![suspect.definition.spec.name.to_owned()];
         words.extend(suspect.script());
         words.extend(key.map(printable));
-        if others > 0 {
-            words.push(format!("(with {others} other commands)"));
+        if suspect.has_rival {
+            words.push(format!("(or a later script, in a pipeline of {})", others + 1));
+        } else if others > 0 {
+            words.push(format!("(in a pipeline of {})", others + 1));
         }
         words.push(format!("(waited for {})", cause.words()));
         statistics.slow_log.add(SlowCommand {

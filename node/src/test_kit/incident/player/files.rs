@@ -8,7 +8,7 @@ use swimring_membership::Rng;
 use crate::test_kit::incident::history::marks_in;
 use crate::test_kit::incident::script::DiskAction;
 
-/// The marker, the length and the checksum before the content of a block. See docs/saving.md.
+/// The marker, the length and the checksum before the content of a block. See node/values/FILES.md.
 const HEADER_BYTES: usize = 16;
 const LENGTH_AT: usize = 8;
 /// The share of the blocks that damage wipes, in millionths.
