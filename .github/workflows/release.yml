@@ -92,6 +92,11 @@ jobs:
             --label "org.opencontainers.image.version=${IMAGE#*:}" \
             --label "org.opencontainers.image.revision=$GITHUB_SHA" .
       - run: docker run --rm "$IMAGE" demo
+      - name: The command of the README runs a development cluster
+        run: |
+          docker run --detach --name dev -p 127.0.0.1:9090:9090 -e SWIMRING_REDIS_PASSWORD=secret "$IMAGE" dev
+          trap 'docker logs dev; docker rm --force dev' EXIT
+          curl --fail --retry 30 --retry-all-errors --retry-delay 1 http://127.0.0.1:9090/readyz
       - name: A value survives new containers of the Compose file
         working-directory: docs/deploy
         run: |

@@ -231,7 +231,7 @@ groups:
         labels: { severity: info }
         annotations:
           summary: "A Redis client of {{ $labels.job }} has sent {{ $labels.command }}, which Swimring does not have."
-          runbook: "Compare the client with the list of commands in docs/redis.md. See docs/runbook.md#swimringrediscommandmissing"
+          runbook: "Compare the client with the list of commands in docs/redis-compatibility.md. See docs/runbook.md#swimringrediscommandmissing"
 
       - alert: SwimringJobUnoffered
         expr: max by (job, work) (swimring_job_trouble{trouble="unoffered"}) > 0

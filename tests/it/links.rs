@@ -52,9 +52,13 @@ fn all_links_between_pages_resolve() {
 
 #[test]
 fn the_contents_of_the_manual_list_each_page() {
-    let contents = prose(&root().join("docs/README.md"));
-    for page in pages(&root().join("docs")).iter().filter(|page| !page.ends_with("README.md")) {
-        let name = page.file_name().expect("it is a file").display();
-        assert!(contents.contains(&format!("]({name})")), "docs/README.md lacks {name}");
+    const LISTS: [&str; 2] = ["README.md", "SUMMARY.md"];
+    let docs = root().join("docs");
+    for list in LISTS {
+        let contents = prose(&docs.join(list));
+        for page in pages(&docs).iter().filter(|page| !LISTS.iter().any(|list| page.ends_with(list))) {
+            let name = page.file_name().expect("it is a file").display();
+            assert!(contents.contains(&format!("]({name})")), "docs/{list} lacks {name}");
+        }
     }
 }

@@ -67,7 +67,7 @@ fn the_surface_of_a_release_never_changes() {
 
 #[test]
 fn a_statement_is_only_given_up_for_a_change_that_the_manual_lists() {
-    let manual = read("docs/upgrading.md");
+    let manual = read("docs/earlier-upgrades.md");
     let (_, changes) = manual.split_once("\n## Source changes before 0.1.3").expect("the section exists");
     for release in Release::all() {
         // The first line is the header.
