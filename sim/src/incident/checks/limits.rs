@@ -87,19 +87,19 @@ pub(super) fn recounted_keys(run: &Circumstances<'_>, episode: &Period) -> u64 {
     returning.into_iter().filter_map(counted_at_leave).sum()
 }
 
-/// The episodes in which a majority of the voters that a reset has replaced serves again, cut off from the reset node.
+/// The episodes in which a majority of the voters that a reset has replaced serves again, out of reach of the reset node.
 pub(super) fn returns_of_replaced_voters(run: &Circumstances<'_>) -> Vec<Period> {
     let mut episodes = Vec::new();
     for reset in run.steps_with(Command::ResetMajority.word()) {
         for node in &reset.nodes {
-            let returns = reset.periods.iter().filter_map(|period| return_behind_cut(run.history, *node, period.end));
+            let returns = reset.periods.iter().filter_map(|period| return_unaware(run.history, *node, period.end));
             episodes.extend(returns.map(|at| run.with_episodes(&(at..at))));
         }
     }
     episodes
 }
 
-fn return_behind_cut(history: &History, reset_node: usize, reset_at: Duration) -> Option<Duration> {
+fn return_unaware(history: &History, reset_node: usize, reset_at: Duration) -> Option<Duration> {
     let snapshots = history.during(&(reset_at..NEVER));
     let members = snapshots.first()?.nodes_with(|node| node.process != Process::Spare);
     let mut unaware = &members - &snapshots[0].nodes_with(|node| node.process.exists());
@@ -107,7 +107,8 @@ fn return_behind_cut(history: &History, reset_node: usize, reset_at: Duration) -
         unaware.retain(|node| !now.nodes[*node].present.contains(&reset_node));
         let running = &unaware & &now.nodes_with(|node| node.process.exists());
         let is_majority = 2 * running.len() >= members.len();
-        (is_majority && are_cut(now, &running, &[reset_node].into())).then_some(now.at)
+        let is_out_of_reach = !now.nodes[reset_node].process.exists() || are_cut(now, &running, &[reset_node].into());
+        (is_majority && is_out_of_reach).then_some(now.at)
     })
 }
 

@@ -104,7 +104,9 @@ impl Aftermath<'_> {
                 Some(Rule::LastSecond) => self.run.settings.has_majority_rule,
                 _ => false,
             };
-            judged.miss.is_loss && is_now && is_told
+            // `check_set_aside` demands the report of such a write.
+            let is_set_aside = self.run.history.set_aside.iter().any(|files| files.kept.contains(&judged.miss.write));
+            judged.miss.is_loss && is_now && is_told && !is_set_aside
         };
         let Some((loss, status)) = judged.iter().find(is_loss).zip(self.status()) else { return };
         if status.problems.iter().any(|kind| ABOUT_VALUES.contains(&&**kind)) {

@@ -76,5 +76,37 @@ pub(super) fn writes_set_aside(files: &Files, path: &str) -> BTreeSet<usize> {
 
 fn writes_in_those(files: &Files, is_meant: impl Fn(&str) -> bool) -> BTreeSet<usize> {
     let meant = files.iter().filter(|(name, _)| is_meant(name));
-    meant.flat_map(|(_, bytes)| blocks(bytes).into_iter().flat_map(|block| marks_in(&bytes[block]))).collect()
+    let contents = meant.flat_map(|(_, bytes)| blocks(bytes).into_iter().map(|block| &bytes[block]));
+    contents.flat_map(|content| [marks_in(content), marks_in_patches(content)]).flatten().collect()
+}
+
+/// A patch leaves out the ending that two versions share. So appending `<write 986>` to `<write 886>` inserts `86><write 9`.
+fn marks_in_patches(content: &[u8]) -> Vec<usize> {
+    let text = String::from_utf8_lossy(content);
+    let is_digit = |character: char| character.is_ascii_digit();
+    let restore = |(at, seam): (usize, &str)| {
+        let (before, after) = (&text[..at], &text[at + seam.len()..]);
+        let head = before.trim_end_matches(is_digit);
+        let follows_whole_mark = head.ends_with("write ");
+        let last_digits = if follows_whole_mark { "" } else { &before[head.len()..] };
+        let rest = after.trim_start_matches(is_digit);
+        let first_digits = &after[..after.len() - rest.len()];
+        let is_whole = rest.starts_with('>');
+        if is_whole { None } else { format!("{first_digits}{last_digits}").parse().ok() }
+    };
+    text.match_indices("><write ").filter_map(restore).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_mark_is_found_although_its_patch_shares_the_ending_of_the_last_one() {
+        assert_eq!(marks_in_patches(b"\x0b><write 986\x01"), [986]);
+        assert_eq!(marks_in_patches(b"\x0b86><write 9\x01"), [986]);
+        assert_eq!(marks_in_patches(b"\x0c986><write 1\x01"), [1986]);
+        assert_eq!(marks_in_patches(b"<write 886><write 987\x01"), [987]);
+        assert!(marks_in_patches(b"<write 886><write 986>").is_empty());
+    }
 }
