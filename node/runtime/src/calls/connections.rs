@@ -310,11 +310,11 @@ impl Calls {
             held.prefer(peers.connection(hello.peer));
             is_kept
         };
+        link.wake();
         if !is_kept {
             // `Peers` did not keep it and closes it. Nothing on it is read.
             return link.writers.lock().retain(|(other, _)| *other != id);
         }
-        link.wake();
         let peer = hello.peer;
         let session = Session { calls: Arc::clone(self), link, conn: id, from: instance, writers, connection };
         self.spawn(send_large(session.clone()));

@@ -177,17 +177,17 @@ impl PeerLink {
         done
     }
 
-    /// Wakes the writers of all connections. Those of the preferred connection take new work, those of the others take
-    /// the replies that go back there.
+    /// The writers of the preferred connection take new work. Those of the others take only the replies that go back there.
     fn wake_writers(&self, work: Work) {
-        for (_, writers) in self.writers.lock().iter() {
-            if work.lanes || work.aside {
+        for (conn, writers) in self.writers.lock().iter() {
+            let is_preferred = work.on == Some(*conn);
+            if work.lanes && is_preferred || work.aside {
                 writers.lanes.notify_one();
             }
-            if work.large || work.aside {
+            if work.large && is_preferred || work.aside {
                 writers.large.notify_one();
             }
-            if work.duplex {
+            if work.duplex && is_preferred {
                 writers.duplex.notify_one();
             }
         }
