@@ -83,18 +83,28 @@ fn writes_in_those(files: &Files, is_meant: impl Fn(&str) -> bool) -> BTreeSet<u
 /// A patch leaves out the ending that two versions share. So appending `<write 986>` to `<write 886>` inserts `86><write 9`.
 fn marks_in_patches(content: &[u8]) -> Vec<usize> {
     let text = String::from_utf8_lossy(content);
-    let is_digit = |character: char| character.is_ascii_digit();
-    let restore = |(at, seam): (usize, &str)| {
-        let (before, after) = (&text[..at], &text[at + seam.len()..]);
-        let head = before.trim_end_matches(is_digit);
-        let follows_whole_mark = head.ends_with("write ");
-        let last_digits = if follows_whole_mark { "" } else { &before[head.len()..] };
+    let restore = |(at, opening): (usize, &str)| {
+        let after = &text[at + opening.len()..];
         let rest = after.trim_start_matches(is_digit);
+        if rest.starts_with('>') {
+            return None;
+        }
         let first_digits = &after[..after.len() - rest.len()];
-        let is_whole = rest.starts_with('>');
-        if is_whole { None } else { format!("{first_digits}{last_digits}").parse().ok() }
+        format!("{first_digits}{}", shared_digits(&text[..at])).parse().ok()
     };
-    text.match_indices("><write ").filter_map(restore).collect()
+    text.match_indices("<write ").filter_map(restore).collect()
+}
+
+/// The digits with which a patch begins, if this text ends with it. Lengths separate the elements of a list.
+fn shared_digits(text: &str) -> &str {
+    let Some(text) = text.trim_end_matches(char::is_control).strip_suffix('>') else { return "" };
+    let head = text.trim_end_matches(is_digit);
+    let is_whole_mark = head.ends_with("write ");
+    if is_whole_mark { "" } else { &text[head.len()..] }
+}
+
+fn is_digit(character: char) -> bool {
+    character.is_ascii_digit()
 }
 
 #[cfg(test)]
@@ -107,6 +117,7 @@ mod tests {
         assert_eq!(marks_in_patches(b"\x0b86><write 9\x01"), [986]);
         assert_eq!(marks_in_patches(b"\x0c986><write 1\x01"), [1986]);
         assert_eq!(marks_in_patches(b"<write 886><write 987\x01"), [987]);
+        assert_eq!(marks_in_patches(b"\x0d6>\x0b<write 98\x01"), [986]);
         assert!(marks_in_patches(b"<write 886><write 986>").is_empty());
     }
 }
