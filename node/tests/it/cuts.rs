@@ -14,7 +14,7 @@ use swimring::server::kv::{SERVICE, Store};
 use swimring::server::readiness::Departure;
 use swimring::{Event, Preset, Settings, StoreLimits, Swimring, handler};
 
-use crate::firewall::{BlockedAddresses, firewalled_sockets};
+use crate::firewall::{Block, BlockedAddresses, firewalled_sockets};
 use crate::harness::{Node, Testbed, wait_until};
 
 const REAP_AFTER: Duration = Duration::from_secs(3);
@@ -60,10 +60,14 @@ fn a_node_that_can_be_cut_off() {
         let line = line.expect("commands are text");
         let mut words = line.split(' ');
         let command = words.next();
-        let addresses: BTreeSet<SocketAddr> =
+        let exceptions: BTreeSet<SocketAddr> =
             words.map(|address| address.parse().expect("the address is valid")).collect();
-        assert!(matches!(command, Some("cut" | "mute" | "heal")), "{line}");
-        *blocked.write().expect("no thread panics") = (addresses, command == Some("mute"));
+        *blocked.write().expect("no thread panics") = match command {
+            Some("cut-except") => Some(Block { exceptions, is_one_way: false }),
+            Some("mute-except") => Some(Block { exceptions, is_one_way: true }),
+            Some("heal") => None,
+            _ => panic!("unknown command: {line}"),
+        };
         eprintln!("{APPLIED} {line}");
     }
 }

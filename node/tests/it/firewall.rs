@@ -14,8 +14,15 @@ use tokio::time::{Instant, Sleep};
 
 use crate::system::WrappedSockets;
 
-/// The blocked addresses, and whether only packets to them are dropped (`true`) or also packets from them (`false`).
-pub(crate) type BlockedAddresses = Arc<RwLock<(BTreeSet<SocketAddr>, bool)>>;
+/// Blocks all addresses but a few. A list of blocked ones would let a node through that dials from another port.
+#[derive(Debug)]
+pub(crate) struct Block {
+    pub(crate) exceptions: BTreeSet<SocketAddr>,
+    /// Whether incoming packets still pass.
+    pub(crate) is_one_way: bool,
+}
+
+pub(crate) type BlockedAddresses = Arc<RwLock<Option<Block>>>;
 
 /// The operating system, with every UDP socket behind the firewall. Sending a byte takes `time_per_byte`; zero means no
 /// bandwidth limit.
@@ -37,12 +44,13 @@ struct FirewalledSocket {
 
 impl FirewalledSocket {
     fn drops_to(&self, address: SocketAddr) -> bool {
-        self.blocked.read().expect("no thread panics").0.contains(&address)
+        let block = self.blocked.read().expect("no thread panics");
+        block.as_ref().is_some_and(|block| !block.exceptions.contains(&address))
     }
 
     fn drops_from(&self, address: SocketAddr) -> bool {
-        let (addresses, one_way) = &*self.blocked.read().expect("no thread panics");
-        !one_way && addresses.contains(&address)
+        let block = self.blocked.read().expect("no thread panics");
+        block.as_ref().is_some_and(|block| !block.is_one_way && !block.exceptions.contains(&address))
     }
 }
 

@@ -83,10 +83,10 @@ fn status_shows_the_release_of_each_member_that_answers() {
 #[ignore = "slow"]
 fn a_member_whose_packets_are_lost_is_named() {
     let testbed = Testbed::new();
-    let [a, b, c] = with_firewall(&testbed);
-    send_command(&c, &format!("mute {}", a.addresses.join(" ")));
+    let [_a, b, c] = with_firewall(&testbed);
+    send_command(&c, &format!("mute-except {}", b.addresses.join(" ")));
     wait_for_first_line(&b, &["a and c cannot reach each other"]);
-    send_command(&c, &format!("mute {} {}", a.addresses.join(" "), b.addresses.join(" ")));
+    send_command(&c, "mute-except");
     wait_for_first_line(&b, &["c is dead", "a"]);
 }
 
@@ -95,8 +95,7 @@ fn a_member_whose_packets_are_lost_is_named() {
 fn a_blocked_port_for_calls_is_named() {
     let testbed = Testbed::new();
     let [a, b, c] = with_firewall(&testbed);
-    // Only the packets to and from the other ports for calls.
-    send_command(&c, &format!("cut {} {}", a.addresses[1], b.addresses[1]));
+    send_command(&c, &format!("cut-except {} {}", a.gossip, b.gossip));
     wait_for_first_line(&a, &["c cannot be reached for calls", &c.addresses[1]]);
     send_command(&c, "heal");
     wait_until_healthy(&a, 3);
