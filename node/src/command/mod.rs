@@ -39,6 +39,7 @@ mod run;
 mod screen;
 mod transfer;
 mod value_parsers;
+mod workers;
 
 use std::fmt::Display;
 use std::io::{self, Write};

@@ -52,7 +52,7 @@ pub(super) use self::dry_run::dry_run;
 use self::listeners::{ClientServers, Listeners, RunningNode};
 use self::logging::Logging;
 use self::passed_listeners::PassedListeners;
-use super::{EndSignals, Failure, INTERNAL_ERROR, PROBLEM_FOUND, REFUSED, WRONG_USAGE, write_with_timeout};
+use super::{EndSignals, Failure, INTERNAL_ERROR, PROBLEM_FOUND, REFUSED, WRONG_USAGE, workers, write_with_timeout};
 
 /// How often the metrics recorder aggregates its samples.
 const UPKEEP_EVERY: Duration = Duration::from_secs(5);
@@ -61,8 +61,6 @@ const GRACE: Duration = Duration::from_secs(5);
 /// How long the last node waits for a successor: so many times `--linger`, and at most the usual time that a new pod needs.
 const SUCCESSOR_WAIT_LINGERS: u32 = 3;
 const SUCCESSOR_WAIT_MAX: Duration = Duration::from_secs(30);
-/// Further workers would only wait for the lock of the store, even with nothing but reads.
-const WORKERS_MAX: usize = 8;
 /// How often a leaving node logs how many values are left.
 const REPORT_EVERY: Duration = Duration::from_secs(2);
 /// How often the node checks whether it still has a terminal.
@@ -91,23 +89,12 @@ pub(super) fn run(flags: NodeFlags, unused: &[UnusedVariable]) -> Result<ExitCod
     #[cfg(feature = "otlp")]
     let _traces = traces::export().map_err(Failure::with(REFUSED))?;
     file_limit::raise();
-    let runtime = runtime().map_err(Failure::with(INTERNAL_ERROR))?;
+    let runtime = workers::runtime()?;
     let ended = runtime.block_on(serve(args, passed, unused, logging));
     // Do not wait for a DNS lookup that is still running.
     runtime.shutdown_background();
     write_with_timeout(move || drop(log_writer));
     ended.map(|()| ExitCode::SUCCESS)
-}
-
-/// The node shares its machine with an application, so it takes half of the CPUs, unless `TOKIO_WORKER_THREADS` says otherwise.
-/// With more workers than free CPUs, they wake each other and send fewer calls in a packet: a command then costs 40 % more.
-fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
-    let mut builder = tokio::runtime::Builder::new_multi_thread();
-    if std::env::var_os("TOKIO_WORKER_THREADS").is_none() {
-        let half = std::thread::available_parallelism().map_or(1, |all| all.get().div_ceil(2));
-        builder.worker_threads(half.min(WORKERS_MAX));
-    }
-    builder.enable_all().build()
 }
 
 fn start_failure(problem: StartError) -> Failure {

@@ -28,7 +28,7 @@ use self::report::{Joined, Kept, Killed, Left, Report, Story, Vanished, show_pro
 use super::child_node::AdminClient;
 use super::screen::Screen;
 use super::value_parsers::switch;
-use super::{EndSignals, Failure, INTERNAL_ERROR, PROBLEM_FOUND, REFUSED};
+use super::{EndSignals, Failure, PROBLEM_FOUND, REFUSED};
 
 #[derive(Args)]
 pub(super) struct DemoArgs {
@@ -57,8 +57,7 @@ const VALUES: usize = 1_000;
 const CHECK_EVERY: Duration = Duration::from_millis(20);
 
 pub(super) fn run(args: &DemoArgs) -> Result<ExitCode, Failure> {
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
-    let runtime = runtime.map_err(Failure::with(INTERNAL_ERROR))?;
+    let runtime = super::workers::runtime()?;
     let result = runtime.block_on(async {
         let mut end_signals = EndSignals::listen()?;
         tokio::select! {
