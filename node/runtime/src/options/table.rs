@@ -135,8 +135,8 @@ table! {
     /// Number of members that the cluster should have; `swimring health` reports when the node sees fewer. With --save
     /// and an empty data directory, the node waits for this many, or with --majority for most of them
     expect: usize = one(whole(0..=usize::MAX)) { value: "EXPECT", default: "1", scope: AllNodes }
-    /// Number of replicas of each value besides the owner's, from 0 to 2. A write waits for them, so a crash loses no
-    /// acknowledged write
+    /// Number of replicas of each value besides the owner's, from 0 to 2. A write waits for them, so with at least one,
+    /// a crash loses no acknowledged write
     copies: u8 = one(whole(0..=2)) { value: "N", default: "1", scope: Store }
     /// Let a new node without --majority, or without a store, take keys in a cluster in majority mode, which then stops
     /// being linearizable. Use it to leave that mode in a deploy that replaces the nodes, and remove it afterwards
