@@ -285,6 +285,15 @@ export class Cluster {
     ];
   }
 
+  /** In the situation `load`, the first member has a slow script, and the second a command that always fails. */
+  requests(index) {
+    if (!['load', 'hostile'].includes(this.situation) || index > 1) return undefined;
+    const error = this.situation === 'hostile' ? HOSTILE[0] : 'WRONGTYPE';
+    const slow = { kind: 'redis', name: 'eval', requests: 40, failed: 0, slow: 4, slowest: { took_ms: 2_500, waited_for: 'handler' } };
+    const failing = { kind: 'redis', name: 'incr', requests: 300, failed: 300, error, slow: 0 };
+    return { troubles: [index === 0 ? slow : failing] };
+  }
+
   /** In the situation `ejected`, the second member is impaired too, but keeps its keys. */
   impaired(name, index) {
     if (this.situation !== 'ejected') return {};
@@ -362,6 +371,7 @@ export class Cluster {
         report: name === dead ? null : this.report(name, i),
         load: name === dead ? undefined : this.load(i),
         copies: name === dead ? undefined : situation === 'hostile' ? i % 3 : 1,
+        requests: this.requests(i),
         work: this.work(i),
         jobs: this.jobs(i),
         ...this.impaired(name, i),

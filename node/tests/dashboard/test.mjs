@@ -474,6 +474,9 @@ if (!real) {
     await check('a hot key is shown by its hash, and the only key of an idle member is not hot', async () =>
       assert.deepEqual(await rows('#hot'), ['5d1f0c0de5d1 chat b 1,500 75.0 %']),
     );
+    await check('failed and slow requests are shown with their cause, the worst first', async () =>
+      assert.deepEqual(await rows('#requests'), ['Redis incr b 300 300 0 WRONGTYPE', 'Redis eval a 40 0 4 up to 2,500 ms for its handler']),
+    );
     await check('the shards of each member are shown as ranges, with those that wait, stop or fail', async () =>
       assert.deepEqual(await rows('#work'), [
         'orders a 5 of 8 0-3, 7 stopping: 4 overdue: 5',
