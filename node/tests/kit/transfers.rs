@@ -156,7 +156,8 @@ fn the_successors_of_a_leaver_also_pull_from_the_owners() {
 #[test]
 #[ignore = "slow"]
 fn the_values_of_a_leaver_stay_in_its_zone() {
-    crate::seeds([0]).run(async |sim| {
+    // With seed 6, the successor has scanned the other zone for its own join.
+    crate::seeds([0, 6]).run(async |sim| {
         sim.start(2, |builder| default_mode(builder).zone("east")).await;
         sim.start(2, |builder| default_mode(builder).zone("west")).await;
         let share = share_of_the_leaver(&sim, 3).await;

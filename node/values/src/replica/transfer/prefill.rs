@@ -146,6 +146,10 @@ impl Scans {
         if self.leavers.iter().all(|leaver| before.contains(leaver)) {
             return false;
         }
+        // Once this node has joined, it pulls a leaver's entries only where that leaver refers it to.
+        if !view.owned.is_empty() {
+            self.all.retain(|_, scan| !(scan.is_done && scan.is_for_join()));
+        }
         for scan in self.all.values_mut() {
             scan.repeat(now);
         }
@@ -174,9 +178,7 @@ impl Scans {
     }
 
     pub(super) fn progress_of_join(&self) -> Option<Share> {
-        progress_of(
-            self.all.values().filter(|scan| matches!(scan.change, Change::ReceiverJoins { .. })).map(Scan::state),
-        )
+        progress_of(self.all.values().filter(|scan| scan.is_for_join()).map(Scan::state))
     }
 }
 
@@ -207,6 +209,10 @@ impl Scan {
             pulled_bytes: 0,
             pulled_in_last_pass: None,
         }
+    }
+
+    fn is_for_join(&self) -> bool {
+        matches!(self.change, Change::ReceiverJoins { .. })
     }
 
     fn repeat(&mut self, now: Instant) {
