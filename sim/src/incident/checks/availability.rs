@@ -59,7 +59,7 @@ fn is_impaired(now: &Snapshot, node: usize) -> bool {
 
 fn rule_for(run: &Circumstances<'_>, changes: &[Change], operation: &Operation) -> Option<Rule> {
     // A plain call may be for any member.
-    let holders = |caller: &NodeState| match operation.key {
+    let holders = |caller: &NodeState| match run.only_key(operation) {
         Some(key) => run.holders(caller, key).to_vec(),
         None => caller.present.iter().copied().collect(),
     };

@@ -10,7 +10,7 @@ use crate::incident::findings::Rule;
 use crate::incident::history::{
     Found, History, Links, NEVER, NodeState, Nodes, Operation, Period, PlayedStep, Process, Snapshot, overlap,
 };
-use crate::incident::script::{Command, DiskAction, Verb};
+use crate::incident::script::{Command, DiskAction, Kind, Verb};
 use crate::incident::settings::Settings;
 
 pub(super) struct Circumstances<'a> {
@@ -192,6 +192,11 @@ impl<'a> Circumstances<'a> {
     pub(super) fn steps_with(&self, words: &str) -> impl Iterator<Item = &'a PlayedStep> + use<'a> {
         let words = format!(" {words}");
         self.history.steps.iter().filter(move |step| step.has_hit && step.text.contains(&words))
+    }
+
+    /// The key on which an operation depends, if it is just one. Each job also has a key for its data, which any node may hold.
+    pub(super) fn only_key(&self, operation: &Operation) -> Option<usize> {
+        operation.key.filter(|key| self.history.keys[*key].kind != Some(Kind::Job))
     }
 
     /// The owner of a key and the nodes with its copies, as a node sees them.

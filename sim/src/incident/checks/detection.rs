@@ -64,6 +64,6 @@ impl Change {
             let since_before = self.period.start.saturating_sub(SNAPSHOT_DELAY)..self.period.end;
             operation.node == node || run.holders_in(&since_before, key).iter().any(|holders| holders.contains(&node))
         };
-        overlap(&self.period, &operation.time) && self.only_node.zip(operation.key).is_none_or(holds_key)
+        overlap(&self.period, &operation.time) && self.only_node.zip(run.only_key(operation)).is_none_or(holds_key)
     }
 }
