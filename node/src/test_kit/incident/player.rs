@@ -178,6 +178,8 @@ impl Player<'_> {
     async fn play_once(&self, step: &Step, index: usize, random: &mut Rng) {
         let now = self.stage.now();
         self.stage.history().steps[index].periods.push(now..NEVER);
+        // A node that crashes now may have changed its view since the last snapshot.
+        self.stage.observe();
         let lasting = self.begin(&step.action, random).await;
         self.stage.observe();
         self.stage.history().steps[index].nodes.extend(&lasting.nodes);
