@@ -13,6 +13,7 @@ use crate::incident::script::Verb;
 
 /// The kinds of problems that tell of missing values.
 const ABOUT_VALUES: [&str; 2] = ["gaps", "values_lost"];
+const ABOUT_MERGES: &str = "lost_writes";
 const ABOUT_FILES: &str = "files_set_aside";
 /// Failures this close before and after a status show that keys were unreachable when it was asked.
 const CLOSE: Duration = Duration::from_secs(3);
@@ -109,7 +110,11 @@ impl Aftermath<'_> {
             judged.miss.is_loss && is_now && is_told && !is_set_aside
         };
         let Some((loss, status)) = judged.iter().find(is_loss).zip(self.status()) else { return };
-        if status.problems.iter().any(|kind| ABOUT_VALUES.contains(&&**kind)) {
+        // A full store keeps its outdated replica. If that wins a merge, the write is gone before its holders are.
+        let may_have_lost_merge =
+            self.run.settings.has_small_stores && self.run.splits_in(self.episode).next().is_some();
+        let tells = |kind: &String| ABOUT_VALUES.contains(&&**kind) || may_have_lost_merge && kind == ABOUT_MERGES;
+        if status.problems.iter().any(tells) {
             return findings.pass(Property::StatusTells);
         }
         let write = self.operation(loss.miss.write);
@@ -167,7 +172,7 @@ impl Aftermath<'_> {
             findings.pass(Property::LossIsCounted);
         }
         match self.status() {
-            Some(status) if !status.problems.iter().any(|kind| kind == "lost_writes") => {
+            Some(status) if !status.problems.iter().any(|kind| kind == ABOUT_MERGES) => {
                 let message = || format!("{first} is lost, and the status says: {}", status.summary);
                 findings.classify(Property::StatusTells, status.time.end, rule, message);
             }
