@@ -135,7 +135,8 @@ impl Keyed {
     }
 
     pub(super) fn is_pop(&self) -> bool {
-        signals::is_pop(self.definition.spec.name.as_bytes())
+        let spec = &self.definition.spec;
+        !spec.is_read && signals::is_pop(spec.name.as_bytes())
     }
 
     fn routing_key<'a>(&'a self, database: u8, part: &'a Command) -> &'a [u8] {

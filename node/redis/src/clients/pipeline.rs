@@ -85,6 +85,16 @@ impl Pipeline {
         self.requests.is_empty()
     }
 
+    /// Makes room for so many requests of one part each.
+    pub(super) fn reserve(&mut self, requests: usize) {
+        let requests = requests.min(FEW_REQUESTS);
+        self.commands.reserve(requests);
+        self.sources.reserve(requests);
+        self.answers.reserve(requests);
+        self.requests.reserve(requests);
+        self.units.reserve(requests);
+    }
+
     /// Lets the next requests follow a write that has failed.
     pub(super) fn refuse_signals(&mut self, refusal: Reply) {
         self.findings.failed_before = Some(0);
@@ -168,7 +178,7 @@ impl Pipeline {
     async fn run_round(&mut self, origin: Origin<'_>, due: usize, bytes_so_far: usize) -> usize {
         let turns = order::plan(&self.units[..due], &self.findings, origin.redis.has_patches());
         let sent = || self.units.iter().zip(&turns).filter(|(_, turn)| matches!(turn, Turn::Now | Turn::Early));
-        let mut parts = Vec::new();
+        let mut parts = Vec::with_capacity(sent().count());
         let mut messages = Vec::new();
         for (unit, turn) in sent() {
             for Source { command, part } in unit.parts.iter().map(|position| self.sources[*position]) {

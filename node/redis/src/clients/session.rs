@@ -277,6 +277,7 @@ impl Session {
         commands: &mut VecDeque<Command>,
         last: &mut &'static str,
     ) -> Option<(Result<&'static Definition, Reply>, Command)> {
+        self.pipeline.reserve(commands.len());
         while !self.is_over
             && let Some(command) = commands.pop_front()
         {

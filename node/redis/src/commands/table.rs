@@ -357,13 +357,14 @@ static SORT_KEYS: [u128; COUNT] = {
 
 /// A name of up to [`NAME_BYTES_MAX`] bytes in upper case, padded with zeros. The numbers have the order of the names.
 const fn sort_key(name: &[u8]) -> u128 {
-    let mut padded = [0; NAME_BYTES_MAX];
+    // In an array, the bytes would have to reach the cache before the number could be read.
+    let mut key: u128 = 0;
     let mut at = 0;
     while at < name.len() {
-        padded[at] = name[at].to_ascii_uppercase();
+        key = key << u8::BITS | name[at].to_ascii_uppercase() as u128;
         at += 1;
     }
-    u128::from_be_bytes(padded)
+    key.unbounded_shl(u8::BITS * (NAME_BYTES_MAX - name.len()) as u32)
 }
 
 /// Finds a command by its name, in any letter case.

@@ -1,6 +1,7 @@
 //! Groups the parts of a client's commands by owner, and sends one such batch.
 
 use bytes::Bytes;
+use smallvec::SmallVec;
 use swimring_membership::NodeId;
 use swimring_membership::codec::Slice;
 use swimring_membership::ordered::{OrderedMap, OrderedSet};
@@ -16,6 +17,8 @@ use crate::service::{Batch, BatchReplies, COMMANDS_MAX, ProgramStart, Tickets};
 
 /// Soft limit for one batch, like [`COMMANDS_MAX`]. Beyond it, only commands at the same key hash are added.
 const BATCH_BYTES_MAX: usize = 1 << 20;
+/// Few batches have to grow beyond this.
+const USUAL_PARTS: usize = 16;
 
 /// A command for one key.
 #[derive(Copy, Clone)]
@@ -61,13 +64,17 @@ pub(super) fn group_by_owner<'a>(redis: &Redis, parts: &[Part<'a>], may_share: b
     let mut batches: Vec<OwnerBatch<'a>> = Vec::new();
     // The position of each owner's last batch.
     let mut last_batches = OrderedMap::new();
-    for together in parts.chunk_by(Part::is_beside) {
-        let owner = view.value_ring().owner(together[0].key_hash).ok();
+    // Each lookup misses the cache. In a loop of their own, the lookups wait for the memory at the same time.
+    let ring = view.value_ring();
+    let owners: SmallVec<[_; USUAL_PARTS]> =
+        parts.chunk_by(Part::is_beside).map(|together| ring.owner(together[0].key_hash).ok()).collect();
+    for (together, owner) in parts.chunk_by(Part::is_beside).zip(owners) {
         let is_program = together.iter().any(|part| part.of.step.is_some());
         let at = last_batches.entry((owner, together[0].is_early, is_program)).or_insert(batches.len());
         if is_program && !joins_programs || batches.get(*at).is_none_or(OwnerBatch::is_full) {
             *at = batches.len();
-            batches.push(OwnerBatch { owner, parts: Vec::new(), is_program, bytes: 0 });
+            let parts = Vec::with_capacity(parts.len().min(USUAL_PARTS));
+            batches.push(OwnerBatch { owner, parts, is_program, bytes: 0 });
         }
         let batch = &mut batches[*at];
         batch.bytes += together.iter().flat_map(|part| part.command).map(Bytes::len).sum::<usize>();
