@@ -123,6 +123,29 @@ fn each_value_is_exported_once_from_many_pages_while_keys_move() {
 }
 
 #[test]
+fn an_export_continues_after_a_large_tag_has_left_its_owner() {
+    let testbed = Testbed::new();
+    let nodes: [_; 3] = testbed.cluster(REDIS);
+    let admin = &nodes[0].admin;
+    let file = file_of(&Vec::from_iter((0..2_000).map(|key| text_record(&format!("{{tag}}{key}"), &[2; 1_000]))));
+    let mut import = data(admin, &["import", "-"]).stdin(Stdio::piped()).spawn().unwrap();
+    import.stdin.take().unwrap().write_all(&file).unwrap();
+    assert!(import.wait_with_output().unwrap().status.success());
+    // One of them owns the tag.
+    for node in &nodes {
+        let mut export = data(admin, &["export", "-"]).spawn().unwrap();
+        let mut first = [0; 1];
+        std::io::Read::read_exact(export.stdout.as_mut().unwrap(), &mut first).unwrap();
+        assert_eq!(node.admin_http("POST", "/cordon", b"").status, 204);
+        wait_until("the cordoned node has no values", || report(&node.admin, &[], 0)["entries"] == 0);
+        let output = export.wait_with_output().unwrap();
+        assert!(output.status.success(), "{}", text(&output.stderr));
+        assert!(sorted_records(&[&first, &*output.stdout].concat()) == sorted_records(&file));
+        assert_eq!(node.admin_http("POST", "/uncordon", b"").status, 204);
+    }
+}
+
+#[test]
 fn values_come_back_from_files_that_were_set_aside_and_replace_others_only_with_consent() {
     let testbed = Testbed::new();
     let directory = testbed.path_to("values");

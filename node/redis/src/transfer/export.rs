@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use swimring_forwarder::wire::Scope;
 use swimring_membership::codec::{self, Blob};
 use swimring_membership::ordered::{OrderedMap, OrderedSet};
-use swimring_membership::{Instant, State};
+use swimring_membership::{Instant, NodeId, State};
 use swimring_ring::KeyHash;
 use swimring_runtime::calls::CallOptions;
 use swimring_runtime::host::Host;
@@ -119,18 +119,15 @@ pub(crate) fn service(store: Store, parcels: Parcels) -> service::Entry {
 async fn part(store: &Store, snapshots: &Snapshots, question: &Question) -> Option<Result<Part, &'static str>> {
     let mut listing = Listing::new(question, store.now()?);
     let mut group = group_of(question.from.0);
-    let mut snapshot = snapshots::named_in(&question.from);
+    if let Some(snapshot) = snapshots::named_in(&question.from) {
+        return Some(snapshots.list(snapshot, listing));
+    }
     while group < 1 << GROUPS_LOG2 && matches!(listing.part.until, Until::End) {
         store.claimed(group.into()).await;
         let now = store.now()?;
         let is_served = |replica: &Replica, key_hash| replica.access(key_hash) == Access::Served;
         if !store.with(|replica| replica.serves_group(question.ring, group))?? {
             continue;
-        }
-        if let Some(id) = snapshot {
-            // The page has only that key hash.
-            let is_owner = store.with(|replica| is_served(replica, KeyHash(question.from.0)))?;
-            return Some(if is_owner { snapshots.list(id, listing) } else { Ok(listing.part) });
         }
         let added = store.with(|replica| {
             let serves = replica.serves_group(question.ring, group)?;
@@ -139,7 +136,13 @@ async fn part(store: &Store, snapshots: &Snapshots, question: &Question) -> Opti
         match added {
             None => {}
             Some(Added::WholeKeyHashes) => group += 1,
-            Some(Added::Nothing) => snapshot = Some(snapshots.take(KeyHash(question.from.0))?),
+            Some(Added::Nothing) => {
+                let snapshot = snapshots.take(KeyHash(question.from.0))?;
+                // Otherwise the values may have left before the snapshot was taken.
+                if store.with(|replica| replica.serves_group(question.ring, group))?? {
+                    return Some(snapshots.list(snapshot, listing));
+                }
+            }
         }
     }
     Some(Ok(listing.part))
@@ -277,10 +280,10 @@ pub async fn page(values: &Values, from: &Position, expected: usize, allow_dead:
     let node = values.host();
     let give_up = tokio::time::Instant::now() + PATIENCE;
     loop {
-        let attempt = match holders::stalled_lists(&node.view()) {
-            Some(_) if snapshots::named_in(from).is_some() => return Err(SNAPSHOT_LOST.into()),
-            Some(lists) => holders::ask(node, &lists, from).await,
-            None => ask_owners(node, from).await,
+        let attempt = match (snapshots::named_in(from), holders::stalled_lists(&node.view())) {
+            (Some(snapshot), _) => ask_for_snapshot(node, from, snapshot.member).await,
+            (None, Some(lists)) => holders::ask(node, &lists, from).await,
+            (None, None) => ask_owners(node, from).await,
         };
         // Checked afterwards: a member may have died while it was asked.
         let awaited = values.store().map(|store| store.awaited_members(None)).unwrap_or_default().join(", ");
@@ -329,11 +332,23 @@ fn dead_members(node: &Host) -> OrderedSet<String> {
     down.map(|member| member.record.profile().name.to_string()).chain(lost.map(|lost| lost.name)).collect()
 }
 
+async fn ask_for_snapshot(node: &Host, from: &Position, member: NodeId) -> Result<Page, Failed> {
+    let view = node.view();
+    if !view.member(member).is_some_and(|member| member.state.is_present()) {
+        return Err(Failed::ForGood(SNAPSHOT_LOST.into()));
+    }
+    ask(node, view.value_ring().digest(), from, &[member]).await
+}
+
 async fn ask_owners(node: &Host, from: &Position) -> Result<Page, Failed> {
     let view = node.view();
     let owners = view.value_ring().members().iter().filter(|member| member.weight > 0);
     let owners: Vec<_> = owners.map(|member| member.id).collect();
-    let question = encode(&Question::new(node, view.value_ring().digest(), from, owners.len())?);
+    ask(node, view.value_ring().digest(), from, &owners).await
+}
+
+async fn ask(node: &Host, ring: u128, from: &Position, owners: &[NodeId]) -> Result<Page, Failed> {
+    let question = encode(&Question::new(node, ring, from, owners.len())?);
     let options = CallOptions::new(SERVICE, "export", question, ANSWER_TIMEOUT).idempotent(true);
     let calls = owners.iter().map(|owner| parcels::ask(node.calls(), options.clone().at(*owner, Scope::Members)));
     let parts = owners

@@ -1,8 +1,10 @@
-//! Lists a key hash that needs several pages from a snapshot of its owner. The position of each further page names that.
+//! Lists a key hash that needs several pages from a snapshot of its owner. The position of each further page names that, and
+//! its member continues even if the key hash has moved meanwhile.
 
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
+use swimring_membership::NodeId;
 use swimring_ring::KeyHash;
 use swimring_values::replica::stored::entries::SNAPSHOT_KEPT_FOR;
 use swimring_values::store::Store;
@@ -10,19 +12,27 @@ use swimring_values::store::Store;
 use super::{Listing, Part, Position};
 
 /// Why an export has to begin again.
-pub const SNAPSHOT_LOST: &str = "a large tag or database has changed its owner while it was read, or the export has paused for two minutes; export again";
+pub const SNAPSHOT_LOST: &str = "a large tag or database was being read from a member that has gone, or the export has paused for two minutes; export again";
 
-/// Precedes the id at the end of a position. An owner of an earlier release takes all that for a key, and continues after it.
+/// Precedes the [`SnapshotName`] at the end of a position.
 const MARK: &[u8] = b"\0swimring.snapshot";
 
-/// The key with which the page begins, and the id of the snapshot.
-fn split(position: &Position) -> Option<(&[u8], u64)> {
-    let (rest, id) = position.1.split_last_chunk()?;
-    Some((rest.strip_suffix(MARK)?, u64::from_be_bytes(*id)))
+#[derive(Copy, Clone, PartialEq, Debug)]
+pub(super) struct SnapshotName {
+    pub(super) member: NodeId,
+    id: u64,
 }
 
-pub(super) fn named_in(position: &Position) -> Option<u64> {
-    split(position).map(|(_, id)| id)
+/// The key with which the page begins, and its snapshot.
+fn split(position: &Position) -> Option<(&[u8], SnapshotName)> {
+    let (rest, id) = position.1.split_last_chunk()?;
+    let (rest, member) = rest.split_last_chunk()?;
+    let name = SnapshotName { member: NodeId::from_bytes(*member), id: u64::from_be_bytes(*id) };
+    Some((rest.strip_suffix(MARK)?, name))
+}
+
+pub(super) fn named_in(position: &Position) -> Option<SnapshotName> {
+    split(position).map(|(_, name)| name)
 }
 
 pub(super) struct Snapshots {
@@ -35,23 +45,25 @@ impl Snapshots {
         Self { store, taken: AtomicU64::new(0) }
     }
 
-    /// Returns the id. `None`: the node has ended.
-    pub(super) fn take(&self, key_hash: KeyHash) -> Option<u64> {
-        let id = self.store.calls()?.me.life.wrapping_add(self.taken.fetch_add(1, Relaxed));
+    /// `None`: the node has ended.
+    pub(super) fn take(&self, key_hash: KeyHash) -> Option<SnapshotName> {
+        let me = self.store.calls()?.me;
+        let id = me.life.wrapping_add(self.taken.fetch_add(1, Relaxed));
         let now = self.store.now()?;
         let mut keys = self.store.change(|replica| replica.entries_mut().begin_snapshot(now, id, key_hash));
         keys.sort_unstable();
         self.store.change(|replica| replica.entries_mut().set_snapshot_keys(id, keys));
         self.drop_when_idle();
-        Some(id)
+        Some(SnapshotName { member: me.node, id })
     }
 
     /// It is kept even after its last page, whose answer may get lost.
-    pub(super) fn list(&self, id: u64, mut listing: Listing<'_>) -> Result<Part, &'static str> {
+    pub(super) fn list(&self, name: SnapshotName, mut listing: Listing<'_>) -> Result<Part, &'static str> {
+        let SnapshotName { member, id } = name;
         let position = &listing.question.from;
         let from = split(position).map_or(&*position.1, |(key, _)| key);
         let now = listing.asked;
-        let suffix = [MARK, &id.to_be_bytes()].concat();
+        let suffix = [MARK, &member.to_bytes(), &id.to_be_bytes()].concat();
         let listed = self.store.change(|replica| {
             replica.entries_mut().advance_snapshot(now, id, from);
             let all = replica.entries();
@@ -79,8 +91,9 @@ mod tests {
     /// Nodes of all later releases have to read these.
     #[test]
     fn the_bytes_of_a_position_in_a_snapshot_stay_the_same() {
-        let position = Position(1, b"key\0\0swimring.snapshot\0\0\0\0\0\0\0\x07".into());
-        assert_eq!(split(&position), Some((&b"key\0"[..], 7)));
+        let position = Position(1, b"key\0\0swimring.snapshot0123456789abcdef\0\0\0\0\0\0\0\x07".into());
+        let name = SnapshotName { member: NodeId::from_bytes(*b"0123456789abcdef"), id: 7 };
+        assert_eq!(split(&position), Some((&b"key\0"[..], name)));
         assert_eq!(named_in(&Position(1, b"key\0".into())), None);
     }
 }
