@@ -20,7 +20,7 @@ impl Entry {
     }
 }
 
-#[cfg(test)]
+#[cfg(all(test, feature = "kv"))]
 mod tests {
     use super::*;
     use crate::store::stored_key;
