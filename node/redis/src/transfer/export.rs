@@ -119,7 +119,9 @@ pub(crate) fn service(store: Store, parcels: Parcels) -> service::Entry {
 async fn part(store: &Store, snapshots: &Snapshots, question: &Question) -> Option<Result<Part, &'static str>> {
     let mut listing = Listing::new(question, store.now()?);
     let mut group = group_of(question.from.0);
-    if let Some(snapshot) = snapshots::named_in(&question.from) {
+    let me = store.calls()?.me.node;
+    let named = snapshots::named_in(&question.from);
+    if let Some(snapshot) = named.filter(|snapshot| snapshot.member == me) {
         return Some(snapshots.list(snapshot, listing));
     }
     while group < 1 << GROUPS_LOG2 && matches!(listing.part.until, Until::End) {
@@ -128,6 +130,11 @@ async fn part(store: &Store, snapshots: &Snapshots, question: &Question) -> Opti
         let is_served = |replica: &Replica, key_hash| replica.access(key_hash) == Access::Served;
         if !store.with(|replica| replica.serves_group(question.ring, group))?? {
             continue;
+        }
+        // Releases up to 0.1.5 ask all owners for such a page, and no former one.
+        if named.is_some() {
+            let has_taken_over = store.with(|replica| is_served(replica, KeyHash(question.from.0)))?;
+            return Some(if has_taken_over { Err(SNAPSHOT_LOST) } else { Ok(listing.part) });
         }
         let added = store.with(|replica| {
             let serves = replica.serves_group(question.ring, group)?;
