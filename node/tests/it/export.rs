@@ -54,7 +54,7 @@ fn file_of(records: &[Record]) -> Vec<u8> {
     writer.finish().expect("memory takes everything")
 }
 
-fn sorted_records(file: &[u8]) -> Vec<Record> {
+pub(crate) fn sorted_records(file: &[u8]) -> Vec<Record> {
     let mut reader = Reader::new(file).expect("the header is valid");
     let mut records = Vec::new();
     while let Some(Item::Record(record)) = reader.read().expect("the file is valid") {

@@ -11,12 +11,13 @@ use serde_json::Value;
 
 use self::durable::DurableCluster;
 use crate::at_owner::rooms::deploy_under_load;
+use crate::export::sorted_records;
 use crate::harness::example::{Example, program, variables};
 use crate::harness::http::Wire;
 use crate::harness::node::stop_all;
-use crate::harness::redis::served;
+use crate::harness::redis::{REDIS, served};
 use crate::harness::testbed::{NAMES, start_all};
-use crate::harness::{Node, PROGRAM, TIMEOUT, Testbed, eventually, wait_for_agreement};
+use crate::harness::{Node, PROGRAM, TIMEOUT, Testbed, eventually, text, wait_for_agreement};
 use crate::tokens::token_of;
 use crate::values::Cluster;
 
@@ -29,6 +30,7 @@ const FIRST_WITH_COPIES: &str = "0.1.1";
 const FIRST_WITH_ACTORS: &str = "0.1.4";
 /// The first release with `--save`.
 const FIRST_WITH_SAVING: &str = "0.1.2";
+const FIRST_WITH_EXPORT: &str = "0.1.2";
 /// The first release with tokens and `--majority`.
 const FIRST_WITH_MAJORITY: &str = "0.1.3";
 const FIRST_WITH_ROUTER: &str = "0.1.3";
@@ -227,6 +229,35 @@ fn a_rollback_keeps_the_values_that_were_saved_as_patches() {
         stop_all(&mut Release::before_a_rollback().start_saving(&testbed));
         let nodes = earlier.start_saving(&testbed);
         assert_eq!(served(&nodes[1], "GETRANGE log -2 -1\nPERSIST log"), "$2 l! :1");
+    }
+}
+
+#[test]
+#[ignore = "needs the programs of earlier releases"]
+fn each_member_of_a_mixed_cluster_exports_tags_that_exceed_a_page() {
+    const TAGS: usize = 12;
+    const KEYS_OF_TAG: usize = 60;
+    let value = "v".repeat(20_000);
+    let today = Release::today();
+    for earlier in Release::since(FIRST_WITH_EXPORT) {
+        println!("with a member of {}", earlier.number);
+        let testbed = Testbed::new();
+        let a = testbed.start_program(&earlier.program, "a", &[], REDIS);
+        let b = testbed.start_program(&today.program, "b", &[&a], REDIS);
+        let c = testbed.start_program(&today.program, "c", &[&a], REDIS);
+        wait_for_agreement(&[&a, &b, &c], 3);
+        assert!(b.run(&["check", "--wait", "20"]).status.success());
+        for tag in 0..TAGS {
+            let writes: String = (0..KEYS_OF_TAG).map(|key| format!("SET {{{tag}}}{key} {value}\n")).collect();
+            assert_eq!(served(&b, &writes), ["+OK"; KEYS_OF_TAG].join(" "));
+        }
+        for (release, node) in [(&earlier, &a), (&today, &b)] {
+            let mut export = Command::new(&release.program);
+            export.args(["data", "export", "-", "--admin"]).arg(&node.admin);
+            let output = export.output().expect("the command runs");
+            assert!(output.status.success(), "{}: {}", release.number, text(&output.stderr));
+            assert_eq!(sorted_records(&output.stdout).len(), TAGS * KEYS_OF_TAG, "{}", release.number);
+        }
     }
 }
 
