@@ -20,6 +20,7 @@ use self::launcher::Launcher;
 use self::nodes::{NODES_MAX, Nodes};
 use self::terminal::Terminal;
 use super::node::NodeFlags;
+use super::node::image::is_image;
 use super::screen::Screen;
 use super::{EndSignals, Failure, INTERNAL_ERROR, PROBLEM_FOUND, REFUSED, client_runtime};
 
@@ -42,6 +43,12 @@ pub(super) fn adapt_help(option: Arg) -> Arg {
         | "advertise_calls" => option.hide(true),
         "http" => {
             option.help("Address of the first node's key-value service; by default 127.0.0.1:8081, if that is free")
+        }
+        "redis" if is_image() => {
+            option.help("Address of the first node's Redis port; by default 0.0.0.0:6379, if there is a password")
+        }
+        "metrics" if is_image() => {
+            option.help("Address of the first node's dashboard and metrics; by default 0.0.0.0:9090")
         }
         "redis" => option.help("Address of the first node's Redis port; by default 127.0.0.1:6381, if that is free"),
         "metrics" => {

@@ -67,7 +67,8 @@ const REPORT_EVERY: Duration = Duration::from_secs(2);
 const TERMINAL_EVERY: Duration = Duration::from_secs(5);
 
 /// `unused`: environment variables that were probably meant for this node, but have no effect.
-pub(super) fn run(flags: NodeFlags, unused: &[UnusedVariable]) -> Result<ExitCode, Failure> {
+pub(super) fn run(mut flags: NodeFlags, unused: &[UnusedVariable]) -> Result<ExitCode, Failure> {
+    image::forget_unmounted_identity(&mut flags.0);
     let args = NodeArgs::of(flags).map_err(|problem| {
         // There is no log yet, and a misspelt variable may be the cause.
         for unused in unused {

@@ -37,6 +37,13 @@ impl<'a> Project<'a> {
         command
     }
 
+    /// The command with the variables of the image. A folder stands in for the volume.
+    fn in_container(&self, arguments: &[&str]) -> Command {
+        let mut command = self.command(PROGRAM, arguments);
+        in_image(&mut command, &self.home.path.join("volume"));
+        command
+    }
+
     /// The output of a command that has to succeed.
     #[track_caller]
     fn ask(&self, arguments: &[&str]) -> String {
@@ -277,11 +284,7 @@ fn the_mode_is_no_fallback_and_refuses_the_settings_of_production() {
 fn the_image_runs_a_development_cluster_whose_redis_port_can_be_published_with_a_password() {
     let home = Testbed::new();
     let project = Project::new(&home, "shop");
-    let command = |arguments: &[&str]| {
-        let mut command = project.command(PROGRAM, arguments);
-        in_image(&mut command).env("SWIMRING_STATE", home.path_to("state"));
-        command
-    };
+    let command = |arguments: &[&str]| project.in_container(arguments);
     let (code, output) = outcome(&mut command(&["node"]));
     assert!(code == Some(3) && output.contains("IMAGE dev"), "{output}");
     let mut dev = command(&["dev", "--nodes", "1", "--redis", "0.0.0.0:0", "--metrics", "0.0.0.0:0"]);
@@ -292,6 +295,38 @@ fn the_image_runs_a_development_cluster_whose_redis_port_can_be_published_with_a
     project.wait_for("--askpass");
     let (code, output) = outcome(&mut command(&["members"]));
     assert_eq!(code, Some(0), "the image's health check fails: {output}");
+}
+
+#[test]
+fn a_development_cluster_in_the_image_survives_a_crash_and_finds_its_values_in_the_next_container() {
+    let home = Testbed::new();
+    let project = Project::new(&home, "shop");
+    let values = home.path_to("volume/values");
+    let run = |arguments: &[&str]| outcome(&mut project.in_container(arguments));
+    let start = || {
+        // A new container has nothing but the volume.
+        let container = Testbed::new();
+        let mut dev = project.in_container(&["dev", "--nodes", "1", "--save", &values, "--metrics", "127.0.0.1:0"]);
+        let dev = project.start(dev.env("HOME", &container.path).env("TMPDIR", &container.path));
+        project.wait_for("docker exec");
+        (dev, container)
+    };
+    let (mut dev, _first) = start();
+    project.signal("n1", Signal::KILL);
+    project.wait_for("started n1");
+    wait_until("n1 takes a write", || run(&["put", "greeting", "hello"]).0 == Some(0));
+    dev.stop();
+
+    let _second = start();
+    wait_until("n1 has the value", || run(&["get", "greeting"]).1.trim() == "hello");
+}
+
+#[test]
+fn a_single_development_node_ignores_the_identity_that_the_image_names() {
+    let home = Testbed::new();
+    let project = Project::new(&home, "shop");
+    let _node = project.start(&mut project.in_container(&["node", "--dev"]));
+    project.wait_for("runs in the development cluster");
 }
 
 #[test]

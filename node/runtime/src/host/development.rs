@@ -30,11 +30,13 @@ impl HostSettings {
         if !self.seeds.is_empty() || self.discover.is_some() {
             return Err(refusal("seeds"));
         }
+        // These come first, because a node that listens on all addresses advertises one without being asked.
+        require_loopback("listen", self.listen)?;
+        require_loopback("listen-calls", self.calls_listen_address()?)?;
         if self.advertise.is_some() || self.advertise_ports.is_some() {
             return Err(refusal("an address to advertise"));
         }
-        require_loopback("listen", self.listen)?;
-        require_loopback("listen-calls", self.calls_listen_address()?)
+        Ok(())
     }
 
     /// Gives a development node its token, its name and its state directory. `None` for other nodes.

@@ -88,6 +88,7 @@ impl Launcher {
                 given.set(id, Source::CommandLine, [text]);
             }
         }
+        share_memory(&mut given, OperatingSystem.memory_limit(), nodes);
         let args = parse(&given)?;
         for warning in &args.warnings {
             errln!("swimring: {warning}");
@@ -195,6 +196,16 @@ fn count_nodes(wanted: Option<usize>, save: Option<&Path>) -> usize {
     nodes
 }
 
+/// All nodes are in one cgroup. By itself, each would take the whole limit as its budget.
+fn share_memory(given: &mut Given, limit: Option<u64>, nodes: usize) {
+    if let Some(limit) = limit
+        && !given.setting("memory").is_given()
+    {
+        let share = limit / nodes as u64;
+        given.set("memory", Source::CommandLine, [share.to_string()]);
+    }
+}
+
 /// Port 0 stays, because it stands for any free port.
 fn raised(address: SocketAddr, ports: usize) -> Option<SocketAddr> {
     if address.port() == 0 {
@@ -229,4 +240,22 @@ fn pass_on(setting: &Setting, index: usize, command: &mut Command) -> anyhow::Re
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_nodes_share_the_memory_limit_unless_the_user_sets_a_budget() {
+        let budget = |chosen: Option<&str>, limit| {
+            let mut given = Given::defaults();
+            given.set("memory", Source::Variable, chosen);
+            share_memory(&mut given, limit, 3);
+            given.setting("memory").texts.first().cloned()
+        };
+        assert_eq!(budget(None, Some(900)), Some("300".into()));
+        assert_eq!(budget(Some("1GiB"), Some(900)), Some("1GiB".into()));
+        assert_eq!(budget(None, None), None);
+    }
 }

@@ -12,6 +12,7 @@ use super::keys::Action;
 use super::launcher::{Launch, Launcher};
 use super::welcome;
 use crate::command::child_node::{AdminClient, ChildNode, wait_for_agreement};
+use crate::command::node::image::is_image;
 
 pub(super) const NODES_MAX: usize = 32;
 /// How long the addresses are held back while the cluster forms. After that, the user learns what it waits for.
@@ -19,6 +20,8 @@ const FORMING_MAX: Duration = Duration::from_secs(10);
 /// Short, because keys wait meanwhile.
 const AGREEMENT_CHECKED_FOR: Duration = Duration::from_millis(500);
 const GAPS_CHECKED_EVERY: Duration = Duration::from_millis(200);
+/// Slows down a node that crashes again and again.
+const PAUSE_AFTER_CRASH: Duration = Duration::from_secs(1);
 
 #[derive(Copy, Clone, PartialEq, Eq)]
 enum Stage {
@@ -170,18 +173,25 @@ impl Nodes {
             let Some(status) = node.process.exit_status()? else { continue };
             match std::mem::replace(&mut node.stage, Stage::Ended) {
                 Stage::Ended => {}
-                Stage::Restarting => {
-                    if let Err(problem) = self.launch_again(index).await {
-                        self.say(&format!("{problem:#}"));
-                    }
-                }
+                Stage::Restarting => self.launch_again_or_report(index).await,
                 Stage::Running | Stage::Paused | Stage::AwaitingRestart => {
                     self.launcher.screen.say(&format!("{} has ended ({status})", node.process.name()));
                     self.publish_endpoints();
+                    // The host of a container may reach no other node, and often has no terminal to restart this one.
+                    if is_image() && !status.success() {
+                        tokio::time::sleep(PAUSE_AFTER_CRASH).await;
+                        self.launch_again_or_report(index).await;
+                    }
                 }
             }
         }
         self.begin_next_restart().await
+    }
+
+    async fn launch_again_or_report(&mut self, index: usize) {
+        if let Err(problem) = self.launch_again(index).await {
+            self.say(&format!("{problem:#}"));
+        }
     }
 
     async fn begin_next_restart(&mut self) -> anyhow::Result<()> {

@@ -61,11 +61,12 @@ pub(super) fn print(launcher: &Launcher, nodes: &[&ChildNode], has_keys: bool) {
 }
 
 fn print_container_advice(first: &Listening) {
-    outln!("\nThe host reaches the dashboards and Redis ports that you have published with -p. Try these there:\n");
+    outln!("\nThese are the container's own ports. The HTTP store stays inside it.");
+    outln!("If you have published the other ports with -p and the same numbers, try these on the host:\n");
     outln!("  docker exec CONTAINER swimring status");
     match first.redis.filter(|redis| !redis.ip().is_loopback()) {
         Some(redis) => outln!("  redis-cli -p {} --askpass incr visits\n", redis.port()),
-        None => outln!("\nThe Redis ports are closed to the host. To open them, set SWIMRING_REDIS_PASSWORD.\n"),
+        None => outln!("\nThe Redis ports stay inside too. To open them from 6379 on, set SWIMRING_REDIS_PASSWORD.\n"),
     }
 }
 

@@ -36,11 +36,16 @@ pub(super) fn lacks_credentials(given: &Given) -> bool {
     has_unmounted_identity(given) && !has_any(given, &["token", "token_file", "dev"])
 }
 
-/// Lets the host of the container reach the dashboards of `swimring dev`, and its Redis ports if they have a password.
-pub(in crate::command) fn prepare_development(given: &mut Given) {
-    if has_unmounted_identity(given) {
+/// The development mode refuses an identity. This one should stop only a forgotten `SWIMRING_DEV`, and not the flag.
+pub(super) fn forget_unmounted_identity(given: &mut Given) {
+    if given.setting("dev").source == Source::CommandLine && has_unmounted_identity(given) {
         given.clear("identity");
     }
+}
+
+/// Lets the host of the container reach the dashboards of `swimring dev`, and its Redis ports if they have a password.
+pub(in crate::command) fn prepare_development(given: &mut Given) {
+    forget_unmounted_identity(given);
     if is_image() && !has_any(given, &["metrics"]) {
         given.set("metrics", Source::CommandLine, [FIRST_DASHBOARD]);
     }
