@@ -88,7 +88,8 @@ for (const [name, Store] of [['connect-redis', RedisStore], ['connect-redis-7', 
       app.use(session({ store: new Store({ client: of, prefix: name }), secret: 'x', resave: false, saveUninitialized: false }));
       app.get('/login', (request, response) => {
         request.session.user = 'ada';
-        response.send('');
+        // express-session holds back the last byte until the session is saved, so the body needs one.
+        response.send('welcome');
       });
       return app.get('/', (request, response) => response.send(request.session.user ?? 'nobody'));
     });
