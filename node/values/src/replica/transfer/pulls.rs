@@ -5,7 +5,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use swimring_membership::ordered::{OrderedMap, OrderedSet};
+use swimring_membership::ordered::{OrderedMap, OrderedSet, sort_by_key};
 use swimring_membership::{Instance, Instant, codec};
 
 use super::Transfers;
@@ -88,6 +88,7 @@ struct Source {
     /// The pulls between two pieces.
     begun: VecDeque<Pull>,
     in_flight: usize,
+    asked_at: Instant,
     piece_bytes: usize,
     quickest: Duration,
     /// The shortest round trip of a listing. These are short, so it tells a long link from a slow one.
@@ -272,7 +273,10 @@ impl Pulls {
         for source in self.sources.values_mut().filter(|_| allows_bulk) {
             source.piece_bytes = source.piece_bytes.min(room).max(PIECE_BYTES_MIN);
         }
-        self.sources.iter_mut().find_map(|(process, source)| Some((*process, source.poll_pull(now, allows_bulk)?)))
+        // Sources take turns. A prefill would give up on one that has to wait until the others are done.
+        let mut sources = Vec::from_iter(self.sources.iter_mut().filter(|(_, source)| source.has_work()));
+        sort_by_key(&mut sources, |(_, source)| source.asked_at);
+        sources.into_iter().find_map(|(process, source)| Some((*process, source.poll_pull(now, allows_bulk)?)))
     }
 
     pub(super) fn note_listing(&mut self, from: Instance, took: Duration) {
@@ -321,6 +325,7 @@ impl Source {
             background: VecDeque::new(),
             begun: VecDeque::new(),
             in_flight: 0,
+            asked_at: Instant::ORIGIN,
             piece_bytes: PIECE_BYTES_MIN,
             quickest: Duration::MAX,
             distance: None,
@@ -358,6 +363,7 @@ impl Source {
         pull.piece_bytes =
             if is_first_for_calls { self.piece_bytes.max(PIECE_BYTES_MAX / 2) } else { self.piece_bytes };
         pull.asked_at = now;
+        self.asked_at = now;
         self.in_flight += 1;
         Some(pull)
     }
