@@ -131,18 +131,27 @@ impl Aftermath<'_> {
         witnesses.retain(|node| keeps_files(*node) || self.run.ends_in(&trouble).all(|end| end.node != *node));
         // The values of a second cluster close the gaps of the first one.
         let is_covered_up = self.run.has_second_cluster(self.episode);
-        let rule = witnesses.is_empty().then_some(Rule::Forgotten).or(is_covered_up.then_some(Rule::NewSeeds));
+        // As in `check_lost_writes`, the count of a lost merge ends with the process that has it.
+        let has_forgotten_merge =
+            may_have_lost_merge && self.counted_lost_writes() > 0 && self.run.ends_in(self.episode).next().is_some();
+        let is_forgotten = witnesses.is_empty() || has_forgotten_merge;
+        let rule = is_forgotten.then_some(Rule::Forgotten).or(is_covered_up.then_some(Rule::NewSeeds));
         findings.classify(Property::StatusTells, status.time.end, rule, || {
             format!("{} is lost, and the status says: {}", self.run.history.describe(loss.miss.write), status.summary)
         });
     }
 
+    /// How many keys with lost writes the nodes have counted in this period.
+    fn counted_lost_writes(&self) -> u64 {
+        let snapshots = self.run.history.during(&self.period);
+        snapshots[snapshots.len() - 1].reported_lost_writes - snapshots[0].reported_lost_writes
+    }
+
     fn check_lost_writes(&self, judged: &[Judged], findings: &mut Findings) {
         let snapshots = self.run.history.during(&self.period);
-        let counted = snapshots[snapshots.len() - 1].reported_lost_writes - snapshots[0].reported_lost_writes;
         if !self.run.settings.has_hidden_writes && (0..self.run.by_key.len()).all(|key| self.is_free_of_conflicts(key))
         {
-            self.check_false_losses(counted, findings);
+            self.check_false_losses(self.counted_lost_writes(), findings);
         }
         let has_lost_merge = |judged: &&Judged| {
             let is_now = self.shows_now(judged);
