@@ -4,7 +4,7 @@ use swimring_membership::codec::Slice;
 use swimring_proto::fuzzing::assert_round_trip;
 
 use super::moving::barrier::StageReport;
-use super::moving::message::{decode_request, decode_with_appended};
+use super::moving::message::{Appended, Response, decode_request, decode_with_appended};
 use super::outages::Losses;
 use super::saving::notes::Stamp;
 use super::saving::start::StartStatus;
@@ -21,8 +21,8 @@ pub fn check_decoders(input: &[u8]) {
     if let Ok(request) = decode_request(input) {
         assert_eq!(decode_request(&encode(&request)), Ok(request));
     }
-    if let Ok(response) = decode_with_appended(input) {
-        assert_eq!(decode_with_appended(&encode(&response)), Ok(response));
+    if let Ok((response, appended)) = decode_with_appended(input) {
+        check_response(response, appended);
     }
     if let Some(status) = StartStatus::decode(input) {
         assert_eq!(StartStatus::decode(&status.encode()), Some(status));
@@ -33,6 +33,18 @@ pub fn check_decoders(input: &[u8]) {
     // A fuzzer would take long to find the timer around an item.
     let timer = Timer { at: NEVER, set_by: (1, 2), method: ITEM, argument: Slice(input) };
     check_outbox(Notes { timers: vec![timer], ..Notes::default() });
+}
+
+/// A vacancy has its own encoder, which appends nothing else but conflicts.
+fn check_response(response: Response<'_>, mut appended: Appended) {
+    let vacancy = std::mem::take(&mut appended.vacancy);
+    let both = (response, appended);
+    assert_eq!(decode_with_appended(&encode(&both)).as_ref(), Ok(&both));
+
+    let (response, Appended { conflicts, .. }) = both;
+    let mut bytes = encode(&response);
+    Appended::encode_for_copies(conflicts.clone(), vacancy, &mut bytes);
+    assert_eq!(decode_with_appended(&bytes), Ok((response, Appended { conflicts, vacancy, ..Appended::default() })));
 }
 
 fn check_outbox(mut notes: Notes<'_>) {
