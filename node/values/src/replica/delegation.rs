@@ -10,6 +10,7 @@ use swimring_ring::KeyHash;
 
 use super::epochs::Receipt;
 use super::mode::Mode;
+use super::moving::Received;
 use super::moving::conflicts::LostWrites;
 use super::moving::message::answer_under_epochs;
 use super::saving::start::Saved;
@@ -190,6 +191,13 @@ impl<W> Replica<W> {
         }
     }
 
+    #[doc(hidden)]
+    pub fn prefetch_holders(&self, key_hashes: impl Iterator<Item = KeyHash>) {
+        if let Mode::Moving(moving) = &self.mode {
+            moving.prefetch_holders(key_hashes);
+        }
+    }
+
     pub fn has_holders(&self, key_hash: KeyHash, copies: u8) -> bool {
         match &self.mode {
             Mode::Epochs(epochs, _) => epochs.count_owners() > copies.into(),
@@ -278,10 +286,15 @@ impl<W> Replica<W> {
     }
 
     pub fn handle_request(&mut self, now: Instant, from: Instance, body: &[u8]) -> Vec<u8> {
+        self.handle_received(now, from, Received::new(body, self.stored.config.allocate))
+    }
+
+    pub(crate) fn handle_received(&mut self, now: Instant, from: Instance, received: Received<'_>) -> Vec<u8> {
+        let body = received.body;
         match &mut self.mode {
             _ if transfer::is_request(body) => self.handle_transfer_request(now, from, body),
             Mode::Epochs(..) => answer_under_epochs(body),
-            Mode::Moving(moving) => moving.handle_request(now, &mut self.stored, from, body),
+            Mode::Moving(moving) => moving.handle_request(now, &mut self.stored, from, received),
         }
     }
 

@@ -203,8 +203,8 @@ impl<W> Stored<W> {
             Eviction::VolatileLru | Eviction::VolatileTtl => change.expires.is_some(),
             _ => true,
         };
-        let may_refuse = is_cached || self.access(change.place) == Access::Elsewhere;
-        if may_refuse && !self.entries.has_room_to_take(now, &change) {
+        let may_refuse = || is_cached || self.access(change.place) == Access::Elsewhere;
+        if !self.entries.has_room_to_take(now, &change) && may_refuse() {
             return Err(Full);
         }
         match patch {

@@ -21,7 +21,8 @@ use swimring_runtime::service::{Entry, Request, ServiceError, handler};
 use swimring_runtime::telemetry::metrics;
 
 use super::tombstones::TombstoneWarnings;
-use super::{Held, Replica, Store};
+use super::{Held, Replica, Store, content};
+use crate::replica::moving::Received;
 use crate::replica::stored::encoding::encode;
 use crate::replica::{Outgoing, Receipt, RequestOutcome, is_segment, is_transfer};
 
@@ -47,7 +48,8 @@ pub(crate) fn service(store: Arc<OnceLock<Store>>) -> Entry {
         let answered = |body: Vec<u8>| Either::Left(std::future::ready(Ok(body.into())));
         let Some(store) = store.get() else { return answered(Vec::new()) };
         if !is_segment(&body) {
-            return answered(store.change(|replica| replica.handle_request(received, caller, &body)));
+            let request = Received::new(&body, content);
+            return answered(store.change(|replica| replica.handle_received(received, caller, request)));
         }
         match store.change(|replica| replica.handle_segment(received, caller, &body)) {
             Some(receipt) if receipt.confirms => answered(encode(&receipt)),

@@ -6,8 +6,8 @@
 use std::collections::VecDeque;
 
 use smallvec::SmallVec;
-use swimring_membership::ordered::OrderedMap;
 
+use super::lookup_table::LookupTable;
 use super::peer::Kind;
 use crate::replica::stored::VersionRef;
 
@@ -19,7 +19,7 @@ type Waiting = SmallVec<[VersionRef; 1]>;
 #[derive(Debug, Default)]
 pub(super) struct Changes {
     /// The changes that wait. Each of these groups is in one of the two queues, or has changes in flight.
-    groups: OrderedMap<u16, Waiting>,
+    groups: LookupTable<u16, Waiting>,
     /// The groups whose changes can be sent now, the oldest first.
     ready: VecDeque<u16>,
     /// The same for groups whose changes are large, so that small ones do not wait behind them.
@@ -34,7 +34,7 @@ impl Changes {
         if self.count >= CHANGES_MAX {
             return false;
         }
-        let waiting = self.groups.entry(change.group).or_insert_with(|| {
+        let waiting = self.groups.get_or_insert_with(change.group, || {
             self.ready.push_back(change.group);
             Waiting::new()
         });
@@ -57,7 +57,7 @@ impl Changes {
     /// Puts changes back that did not fit into a message.
     pub(super) fn put_back(&mut self, group: u16, changes: &[VersionRef]) {
         self.count += changes.len();
-        self.groups.entry(group).or_default().insert_from_slice(0, changes);
+        self.groups.get_or_insert_with(group, Waiting::new).insert_from_slice(0, changes);
     }
 
     /// Leaves a group that was begun to the requests for large changes.

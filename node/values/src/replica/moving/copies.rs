@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use smallvec::SmallVec;
 use swimring_forwarder::wire::LANE_BODY_BYTES_MAX;
-use swimring_membership::ordered::{OrderedMap, OrderedSet};
+use swimring_membership::ordered::OrderedSet;
 use swimring_membership::{Instance, Instant, NodeId};
 use swimring_ring::KeyHash;
 
 use super::conflicts::{Replaced, Source};
+use super::lookup_table::LookupTable;
 use super::message::{Appended, Items, RequestOptions, Response};
 use super::peer::{Kind, Peer};
 use super::requests::{RETRY_AFTER, Sent};
@@ -18,7 +19,7 @@ use super::vacancy::Vacancy;
 use super::{MESSAGE_BYTES, Moving};
 use crate::replica::stored::budget::Level;
 use crate::replica::stored::encoding::{Item, bytes_of, encode};
-use crate::replica::stored::entries::{Base, COPIES_MAX, Entry, Merged, PeerId, Room};
+use crate::replica::stored::entries::{Base, COPIES_MAX, Entry, KeyValue, Merged, PeerId, Room};
 use crate::replica::stored::patch;
 use crate::replica::stored::{Access, FRAME_BYTES, Stored, VersionRef};
 
@@ -41,6 +42,8 @@ pub(super) struct Sender {
 pub(super) struct Copies<'a> {
     pub(super) time: u64,
     pub(super) items: &'a [Item<'a>],
+    /// See [`Received::contents`](super::Received::contents).
+    pub(super) contents: Vec<KeyValue>,
     pub(super) bases: &'a [(u32, Base)],
     /// See [`RequestOptions::ring`].
     pub(super) ring: Option<u128>,
@@ -50,12 +53,12 @@ pub(super) struct Copies<'a> {
 #[derive(Debug)]
 pub(super) struct AwaitedCopies<W> {
     /// By the number of the key.
-    pending: OrderedMap<u64, Pending<W>>,
+    pending: LookupTable<u64, Pending<W>>,
 }
 
 impl<W> Default for AwaitedCopies<W> {
     fn default() -> Self {
-        Self { pending: OrderedMap::new() }
+        Self { pending: LookupTable::default() }
     }
 }
 
@@ -118,7 +121,7 @@ impl<W> Moving<W> {
             self.queue_change(*node, change);
         }
         if is_awaited && !holders.is_empty() {
-            let pending = self.awaited.pending.entry(change.key).or_insert_with(|| Pending {
+            let pending = self.awaited.pending.get_or_insert_with(change.key, || Pending {
                 key_hash,
                 change,
                 copies,
@@ -162,8 +165,7 @@ impl<W> Moving<W> {
 
     /// Sends the changes for whose copies callers wait to the nodes that should have them by the present ring.
     pub(super) fn send_pending(&mut self, now: Instant, stored: &mut Stored<W>) {
-        let keys: Vec<u64> = self.awaited.pending.keys().copied().collect();
-        for key in keys {
+        for key in self.awaited.pending.keys() {
             self.resend(now, key, None);
             self.count_anew(key);
             self.release_copied(now, stored, key);
@@ -204,9 +206,7 @@ impl<W> Moving<W> {
     /// Sends the changes that take too long to further nodes.
     pub(super) fn spread_pending(&mut self, now: Instant, stored: &mut Stored<W>) {
         let is_late = |pending: &Pending<W>| now.since(pending.sent) >= SPREAD_AFTER && self.is_late(now, pending);
-        let late: Vec<u64> =
-            self.awaited.pending.iter().filter(|(_, pending)| is_late(pending)).map(|(key, _)| *key).collect();
-        for key in late {
+        for key in self.awaited.pending.keys_where(is_late) {
             // The majority may have been confirmed since a spare copy was.
             self.release_copied(now, stored, key);
             self.spread(now, key, None);
@@ -346,8 +346,9 @@ impl<W> Moving<W> {
             }
             let first_of_group = sent.entries.len();
             // The latest version counts: earlier ones need not be sent.
-            let latest = |change: &VersionRef| entries.get_by_number(group.into(), change.key);
-            let length = changes.iter().filter_map(latest).map(|entry| peer.bytes_of(entry)).sum::<usize>();
+            let latest: SmallVec<[Option<&Entry>; 4]> =
+                changes.iter().map(|change| entries.get_by_number(group.into(), change.key)).collect();
+            let length = latest.iter().flatten().map(|entry| peer.bytes_of(entry)).sum::<usize>();
             if kind == Kind::Change && length > SMALL_BYTES_MAX {
                 peer.changes.put_back(group, &changes);
                 peer.changes.set_aside(group);
@@ -357,7 +358,7 @@ impl<W> Moving<W> {
             let mut next = 0;
             while !is_too_long && let Some(change) = changes.get(next) {
                 let is_sent = |version| peer.sent.get(&change.key) == Some(&version);
-                if let Some(entry) = latest(change).filter(|entry| !entry.is_at(peer.id) && !is_sent(entry.version())) {
+                if let Some(entry) = latest[next].filter(|entry| !entry.is_at(peer.id) && !is_sent(entry.version())) {
                     if !items.is_empty() && bytes + peer.bytes_of(entry) > self.config.message_bytes_max {
                         break;
                     }
@@ -421,6 +422,9 @@ impl<W> Moving<W> {
     ) -> usize {
         let changed: SmallVec<[&Entry; 16]> = items.entries_from(first).collect();
         let siblings = self.lacked_siblings(stored, sent.to, &changed, room);
+        if siblings.is_empty() {
+            return 0;
+        }
         let peer = self.peers.get_mut(&sent.to).expect("requests go to peers");
         for entry in siblings.iter().copied() {
             let key = stored.entries.key_number(entry.content().key());
@@ -494,7 +498,7 @@ impl<W> Moving<W> {
         now: Instant,
         stored: &mut Stored<W>,
         from: Instance,
-        Copies { time, items, bases, ring }: Copies<'_>,
+        Copies { time, items, contents, bases, ring }: Copies<'_>,
     ) -> Vec<u8> {
         let is_handover = ring.is_some() && ring == self.view.as_ref().map(|view| view.ring.digest());
         let sender = self.sender(from, time);
@@ -505,13 +509,17 @@ impl<W> Moving<W> {
         let mut conflicts = Vec::new();
         let mut lacks_room = false;
         stored.entries.prefetch(items.iter().map(|item| (KeyHash(item.place), item.key.0)));
+        self.prefetch_holders(items.iter().map(Item::key_hash));
+        // Each lookup misses the cache. In a loop of their own, the lookups wait for the memory at the same time.
+        let owners: SmallVec<[Option<NodeId>; 16]> = items.iter().map(|item| self.owner(item.key_hash())).collect();
+        let mut contents = contents.into_iter();
         // The sender may not know yet that this node gives up its keys. What it sends now has to move on.
         let me = self.config.me;
         let is_leaving =
             self.view.as_ref().is_some_and(|view| view.ring.members().iter().all(|member| member.id != me));
-        for (item, number) in items.iter().zip(0..) {
+        for ((item, owner), number) in items.iter().zip(owners).zip(0..) {
+            let content = contents.next();
             let key_hash = item.key_hash();
-            let owner = self.owner(key_hash);
             let is_mine = owner == Some(self.config.me);
             // Copies come from the owner, and entries that have moved go to it. Otherwise one of the two nodes has an outdated ring.
             let is_expected = is_mine || owner == Some(from.node);
@@ -533,7 +541,7 @@ impl<W> Moving<W> {
             let merged = match base {
                 Some(base) if is_patch => self.merge_patch(now, stored, item, base, source),
                 Some(base) => self.merge_edits(now, stored, item, base, counts.then_some(peer)),
-                None => self.merge(now, stored, item, source),
+                None => self.merge_with_content(now, stored, item, content, source),
             };
             if merged == Ok(Merged::Newer)
                 && let Some(version) = rival
@@ -597,6 +605,7 @@ impl<W> Moving<W> {
                 sent.entries.iter().filter_map(|entry| stored.entries.get_by_number(entry.group.into(), entry.key));
             stored.note_moved(held.map(bytes_of).sum());
         }
+        stored.entries.prefetch_by_number(sent.entries.iter().map(|entry| (entry.group.into(), entry.key)));
         let mut unneeded = Vec::new();
         for (entry, number) in sent.entries.iter().zip(0..) {
             if refused.binary_search(&number).is_ok() {

@@ -36,11 +36,8 @@ impl<W> Moving<W> {
         if copies == 0 || self.peers.is_empty() {
             return SmallVec::new();
         }
-        let layout = self.config.layout;
-        let KnownHolders { nodes, groups } = &self.known_holders;
-        let unknown = || std::iter::repeat_with(Positions::default).take(layout.cells_of_group()).collect();
-        let cell = layout.cell_of(key_hash) & (layout.cells_of_group() - 1);
-        let positions = &groups[layout.group_of(key_hash)].get_or_init(unknown)[cell];
+        let nodes = &self.known_holders.nodes;
+        let positions = self.positions_of(key_hash);
         if positions[0].load(Relaxed) == 0 {
             for (position, node) in positions.iter().zip(self.next_nodes(key_hash, COPIES_MAX)) {
                 position.store(nodes.binary_search(&node).map_or(0, |at| at + 1) as u16, Relaxed);
@@ -48,6 +45,24 @@ impl<W> Moving<W> {
         }
         let node = |position: &AtomicU16| Some(nodes[usize::from(position.load(Relaxed)).checked_sub(1)?]);
         positions.iter().take(copies.into()).filter_map(node).collect()
+    }
+
+    fn positions_of(&self, key_hash: KeyHash) -> &Positions {
+        let layout = self.config.layout;
+        let unknown = || std::iter::repeat_with(Positions::default).take(layout.cells_of_group()).collect();
+        let cell = layout.cell_of(key_hash) & (layout.cells_of_group() - 1);
+        &self.known_holders.groups[layout.group_of(key_hash)].get_or_init(unknown)[cell]
+    }
+
+    /// Loads the holders of several keys into the CPU's cache. In a loop of their own, the loads overlap.
+    pub(crate) fn prefetch_holders(&self, key_hashes: impl Iterator<Item = KeyHash>) {
+        if self.peers.is_empty() {
+            return;
+        }
+        let positions: SmallVec<[&Positions; 32]> = key_hashes.map(|key_hash| self.positions_of(key_hash)).collect();
+        for [first, ..] in positions {
+            std::hint::black_box(first.load(Relaxed));
+        }
     }
 
     /// The next nodes of the ring after the owner that can keep copies. If there are too few, also those

@@ -12,7 +12,7 @@ use super::conflicts::{Rival, Source};
 use crate::replica::stored::budget::Level;
 use crate::replica::stored::encoding::Item;
 use crate::replica::stored::entity::{self, Entity};
-use crate::replica::stored::entries::{Base, Change, Edited, Full, Merged, PeerId, Room};
+use crate::replica::stored::entries::{Base, Change, Edited, Full, KeyValue, Merged, PeerId, Room};
 use crate::replica::stored::outbox::Outbox;
 use crate::replica::stored::versions::is_guess;
 use crate::replica::stored::{Access, FRAME_BYTES, Stored, VersionRef, collection, counter};
@@ -40,10 +40,23 @@ impl<W> Moving<W> {
         item: &Item<'_>,
         source: Source,
     ) -> Result<Merged, Full> {
+        self.merge_with_content(now, stored, item, None, source)
+    }
+
+    /// Like [`merge`](Self::merge). `content`: the item's key and value, if they have their memory already.
+    pub(super) fn merge_with_content(
+        &mut self,
+        now: Instant,
+        stored: &mut Stored<W>,
+        item: &Item<'_>,
+        content: Option<KeyValue>,
+        source: Source,
+    ) -> Result<Merged, Full> {
         let merged = self.weigh(now, stored, item, source)?;
         if merged == Merged::Newer {
             let expires = item.ttl_ms.map(|ttl| now + Duration::from_millis(ttl));
-            self.take_newer(now, stored, stored.change_of(item, expires), None)?;
+            let content = content.unwrap_or_else(|| stored.allocate(item.key.0, item.value.0));
+            self.take_newer(now, stored, item.to_change(content, expires), None)?;
         }
         self.note_merged(now, stored, version_of(stored, item), merged, source);
         Ok(merged)
@@ -94,7 +107,7 @@ impl<W> Moving<W> {
 
     /// Does all of a merge, except that it does not store an item which is newer.
     fn weigh(&mut self, now: Instant, stored: &mut Stored<W>, item: &Item<'_>, source: Source) -> Result<Merged, Full> {
-        if item.key.0.len() > usize::from(u16::MAX) {
+        if !item.has_valid_key() {
             return Err(Full);
         }
         stored.hear_version(now, item.version);

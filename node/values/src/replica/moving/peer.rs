@@ -12,6 +12,7 @@ use super::claims::Seniority;
 use super::comparing::Comparisons;
 use super::group_set::GroupSet;
 use super::hold_off::HoldOff;
+use super::lookup_table::LookupTable;
 use super::message::{self, Cursor};
 use super::vacancy::Shortage;
 use crate::replica::outages::silent_seeds::Seeds;
@@ -156,7 +157,7 @@ pub(super) struct Peer {
     /// The silent seeds that all stores await for which it has answered the barrier. `None`: none of them knows.
     pub(super) silent_seeds: Option<Seeds>,
     /// The versions that are in flight, by key.
-    pub(super) sent: BTreeMap<u64, u64>,
+    pub(super) sent: LookupTable<u64, u64>,
     /// When it last answered a request.
     pub(super) answered: Instant,
     /// About the shortest time in which it has answered recently. `None` until it has.
@@ -196,7 +197,7 @@ impl Peer {
             stage: Stage::Busy,
             is_to_be_asked: false,
             silent_seeds: None,
-            sent: BTreeMap::new(),
+            sent: LookupTable::default(),
             answered: Instant::ORIGIN,
             round_trip: None,
             in_flight: Default::default(),

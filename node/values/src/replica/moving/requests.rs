@@ -6,7 +6,6 @@ use std::time::Duration;
 use swimring_membership::ordered::{OrderedMap, OrderedSet};
 use swimring_membership::{Backoff, Instance, Instant, NodeId};
 
-use super::Moving;
 use super::claims::{AskedGroup, Seniority};
 use super::comparing::ComparedEntries;
 use super::conflicts::Source;
@@ -17,6 +16,7 @@ use super::peer::Kind;
 use super::pulling::split_manifests;
 use super::vacancy::Vacancy;
 use super::window::Window;
+use super::{Moving, Received};
 use crate::replica::stored::encoding::decode;
 use crate::replica::stored::entries::PeerId;
 use crate::replica::stored::requests::{Outgoing, RequestOutcome};
@@ -412,16 +412,16 @@ impl<W> Moving<W> {
         now: Instant,
         stored: &mut Stored<W>,
         from: Instance,
-        body: &[u8],
+        received: Received<'_>,
     ) -> Vec<u8> {
-        let answer = self.answer(now, stored, from, body);
+        let answer = self.answer(now, stored, from, received);
         self.outages.note_heard(from, stored.time(now));
         self.assert_invariants(stored);
         answer
     }
 
-    fn answer(&mut self, now: Instant, stored: &mut Stored<W>, from: Instance, body: &[u8]) -> Vec<u8> {
-        let Ok((mut request, options)) = message::decode_request(body) else { return Vec::new() };
+    fn answer(&mut self, now: Instant, stored: &mut Stored<W>, from: Instance, received: Received<'_>) -> Vec<u8> {
+        let Received { decoded: Some((mut request, options)), contents, .. } = received else { return Vec::new() };
         if let Some(since) = options.apart_since.filter(|_| !self.barrier.is_passed()) {
             self.outages.hear_apart(from, since);
         }
@@ -435,11 +435,13 @@ impl<W> Moving<W> {
                 self.handle_claim(now, stored, from, ring, &groups, options)
             }
             Request::Copy { time, items } => {
-                self.handle_copies(now, stored, from, Copies { time, items: &items, bases: &[], ring: options.ring })
+                let copies = Copies { time, items: &items, contents, bases: &[], ring: options.ring };
+                self.handle_copies(now, stored, from, copies)
             }
             Request::Offer { time, entries } => self.handle_offers(now, stored, from, time, &entries),
             Request::Edits { time, items, bases } => {
-                self.handle_copies(now, stored, from, Copies { time, items: &items, bases: &bases, ring: options.ring })
+                let copies = Copies { time, items: &items, contents, bases: &bases, ring: options.ring };
+                self.handle_copies(now, stored, from, copies)
             }
             Request::Compare { time, manifests } => self.handle_comparison(now, stored, from, time, manifests),
             Request::Barrier(question) => self.handle_barrier_question(now, stored, from, &question),

@@ -201,7 +201,8 @@ impl<W> Stored<W> {
 
     /// Compares the jobs of an entity with its outbox, unless both are certainly empty.
     pub(crate) fn plan_after_write(&mut self, now: Instant, group: u16, key: u64, has_timers: bool) {
-        if has_timers || self.agenda.plans.range(JobId::all_of(group, key..=key)).next().is_some() {
+        let plans = &self.agenda.plans;
+        if has_timers || !plans.is_empty() && plans.range(JobId::all_of(group, key..=key)).next().is_some() {
             self.plan_jobs(now, group, key);
         }
     }

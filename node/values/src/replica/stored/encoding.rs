@@ -44,6 +44,11 @@ impl<'a> Item<'a> {
         KeyHash(self.place)
     }
 
+    /// Whether an entry can have a key of this length.
+    pub(crate) fn has_valid_key(&self) -> bool {
+        self.key.0.len() <= usize::from(u16::MAX)
+    }
+
     /// Its entry, with this key and value.
     pub(crate) fn to_change(self, content: KeyValue, expires: Option<Instant>) -> Change {
         let Self { version, writes, copies, is_deleted, .. } = self;

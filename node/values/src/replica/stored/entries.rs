@@ -337,12 +337,17 @@ impl Entries {
     /// Stage by stage, those of all keys overlap.
     #[doc(hidden)]
     pub fn prefetch(&self, keys: impl Iterator<Item = (KeyHash, impl AsRef<[u8]>)>) {
-        let hashed =
-            keys.map(|(key_hash, key)| (&self.groups[self.layout.group_of(key_hash)], self.key_number(key.as_ref())));
-        let hashed: SmallVec<[(&Group, u64); 32]> = hashed.collect();
+        self.prefetch_by_number(keys.map(|(key_hash, key)| (self.group_of(key_hash), self.key_number(key.as_ref()))));
+    }
+
+    /// Like [`prefetch`](Self::prefetch), for groups and the numbers of keys.
+    pub(crate) fn prefetch_by_number(&self, keys: impl Iterator<Item = (usize, u64)>) {
+        let hashed: SmallVec<[(&Group, u64); 32]> = keys.map(|(group, number)| (&self.groups[group], number)).collect();
         let found: SmallVec<[&Entry; 32]> =
             hashed.iter().filter_map(|(group, number)| group.candidate(*number)).collect();
         let keys: SmallVec<[&[u8]; 32]> = found.iter().map(|entry| entry.content.parts().0).collect();
+        // An entry spans two cache lines.
+        std::hint::black_box(found.iter().fold(0, |all, entry| all ^ entry.version ^ u64::from(entry.writes)));
         std::hint::black_box(keys.iter().filter_map(|key| key.first()).fold(0, |all, byte| all ^ byte));
     }
 

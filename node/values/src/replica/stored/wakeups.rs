@@ -143,7 +143,9 @@ impl<W> Stored<W> {
 }
 
 fn release_at<W>(key_hash: KeyHash, watchers: &mut OrderedMap<(KeyHash, u64), W>, released: &mut Vec<W>) {
-    while let Some((&id, _)) = watchers.range((key_hash, 0)..=(key_hash, u64::MAX)).next() {
+    while !watchers.is_empty()
+        && let Some((&id, _)) = watchers.range((key_hash, 0)..=(key_hash, u64::MAX)).next()
+    {
         released.extend(watchers.remove(&id));
     }
 }

@@ -1,6 +1,7 @@
 //! Single cases that random schedules hardly meet.
 
 use swimring_membership::NodeId;
+use swimring_membership::codec::Slice;
 
 use super::*;
 use crate::replica::compat::StoreView;
@@ -245,4 +246,38 @@ fn a_write_that_is_open_while_its_key_moves_is_acknowledged_only_with_both_copie
     }
     let stores = cluster.nodes.iter().filter_map(|node| node.store.as_ref());
     assert!(stores.filter(|store| store.entries().find(key_hash(0), KEYS[0]).is_some()).count() >= 3);
+}
+
+#[test]
+fn a_refused_copy_leaves_the_next_one_of_its_message_its_own_value() {
+    let too_long_key = vec![b'k'; usize::from(u16::MAX) + 1];
+    for refused_key in [b"of a third node", &too_long_key[..]] {
+        let mut cluster = Cluster::new(3, 1, Trouble::Orderly);
+        let now = cluster.now;
+        let place_at = |node: usize| {
+            let store = cluster.nodes[node].store.as_ref().unwrap();
+            (0..64).map(|step| step << 58).find(|place| store.access(KeyHash(*place)) == Access::Served).unwrap()
+        };
+        let from = Instance { node: id(1), life: cluster.nodes[1].life };
+        let taken = Item {
+            place: place_at(1),
+            version: 1,
+            writes: 1,
+            copies: 1,
+            is_deleted: false,
+            ttl_ms: None,
+            key: Slice(b"of the sender"),
+            value: Slice(b"taken"),
+        };
+        let place = if refused_key == too_long_key { taken.place } else { place_at(2) };
+        let refused = Item { place, key: Slice(refused_key), value: Slice(b"refused"), ..taken };
+        let store = cluster.nodes[0].store.as_mut().unwrap();
+        let request = encode(&message::Request::Copy { time: store.stored.time(now), items: vec![refused, taken] });
+
+        let answer = store.handle_request(now, from, &request);
+
+        assert!(matches!(decode(&answer).unwrap(), message::Response::Copied { refused, .. } if refused == [0]));
+        assert_eq!(store.get(now, taken.key_hash(), taken.key.0).unwrap().content().value(), b"taken");
+        assert_eq!(store.entries().len(), 1);
+    }
 }

@@ -226,7 +226,7 @@ impl Transfers {
         let mut staged = Vec::new();
         let change_of = |stored: &Stored<W>, item: Item<'_>| {
             let expires = item.ttl_ms.map(|deadline| now + Duration::from_millis(deadline).saturating_sub(clock));
-            (item.key.0.len() <= u16::MAX.into()).then(|| stored.change_of(&item, expires))
+            item.has_valid_key().then(|| stored.change_of(&item, expires))
         };
         while let Ok((shipped, after)) = codec::decode_huge_prefix(rest) {
             rest = after;
