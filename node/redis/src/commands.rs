@@ -23,7 +23,7 @@ mod sets;
 mod sorted_sets;
 pub mod split;
 pub(crate) mod streams;
-mod strings;
+pub(crate) mod strings;
 pub mod table;
 
 use bytes::Bytes;

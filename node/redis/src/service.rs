@@ -20,6 +20,7 @@ use swimring_values::replica::stored::encoding::encode_long;
 use swimring_values::replica::{Access, Basis};
 use swimring_values::store::{Caller, Copied, Mode, Replica, Step, Store};
 
+use self::prepared::{Prepared, PreparedCommands};
 pub(crate) use self::shared::SharedBatch;
 use self::tickets::RecalledReplies;
 pub(crate) use self::tickets::{Ticket, Tickets};
@@ -34,6 +35,7 @@ use crate::node::Common;
 use crate::scripts::{Program, Runner};
 use crate::signals::{held, is_pop};
 
+mod prepared;
 mod shared;
 mod tickets;
 
@@ -221,10 +223,13 @@ async fn run_batch(
 ) -> Result<Step<Bytes>, HandlerError> {
     let number = batch.database;
     let calls = store.calls().ok_or("the node has ended")?;
-    let key_hashes: Few<_> =
-        batch.commands.iter().map(|command| calls.hash(routing_key(number, command[1].0))).collect();
-    for (_, key_hash) in batch.commands.iter().zip(&key_hashes).filter(|(command, _)| is_pop(command[0].0)) {
-        consumers.note(request.received, *key_hash);
+    let prepared = batch.commands.iter().map(|command| {
+        let key_hash = calls.hash(routing_key(number, command[1].0));
+        Prepared::new(number, key_hash, command.iter().map(|argument| argument.0))
+    });
+    let mut commands: PreparedCommands<'_> = prepared.collect();
+    for pop in commands.iter().filter(|command| is_pop(command.name())) {
+        consumers.note(request.received, pop.key_hash);
     }
     let is_shared = senders.are_several();
     // A reply may hold popped elements, so it has to arrive whatever its length. 0.1.4 cannot fetch it.
@@ -255,16 +260,19 @@ async fn run_batch(
             && senders.ticket_at(0).is_none_or(|ticket| ticket.recall(database.store, request.hash).is_none())
         {
             let keys = batch.watched.iter().map(|(key, _)| (request.hash, inline_key(number, key.0)));
-            return (encode(&BatchReplies::None), Copied::of(store, replica, now, keys));
+            return (None, Copied::of(store, replica, now, keys));
         }
-        let commands = batch.commands.iter().map(|command| command.iter().map(|argument| argument.0).collect());
-        let commands = key_hashes.iter().copied().zip(commands);
         let is_held = |key_hash| senders.is_early && consumers.may_exist(now, store, key_hash);
-        let (replies, copied) = run_all(store, &calls, &mut database, commands, senders, basis, is_held);
-        (shared::encode_within(replies, bytes_max), copied)
+        let (replies, copied) = run_all(store, &calls, &mut database, &mut commands, senders, basis, is_held);
+        (Some(replies), copied)
     };
-    let Step::Done(((answers, copied), _)) = store.run(request, &[] as &[&[u8]], mode, run).await else {
+    let Step::Done(((replies, copied), _)) = store.run(request, &[] as &[&[u8]], mode, run).await else {
         return Ok(Step::Elsewhere);
+    };
+    drop(commands);
+    let answers = match replies {
+        Some(replies) => shared::encode_within(replies, bytes_max),
+        None => encode(&BatchReplies::None),
     };
     let timing = Timing { received: request.received, ran: calls.clock.now() };
     let only_reads = || batch.commands.iter().all(|command| find(command[0].0).is_some_and(|spec| spec.is_read));
@@ -282,8 +290,10 @@ pub(crate) fn run_now(
 ) -> (Vec<Option<Reply>>, Copied) {
     let now = store.now().unwrap_or_default();
     let unix_ms = store.unix_ms_at(now, unix_ms(&calls.clock));
-    let commands =
-        commands.iter().map(|(key_hash, command)| (*key_hash, command.iter().map(|argument| &**argument).collect()));
+    let prepared = commands
+        .iter()
+        .map(|(key_hash, command)| Prepared::new(number, *key_hash, command.iter().map(|argument| &**argument)));
+    let mut commands: PreparedCommands<'_> = prepared.collect();
     store.change(|replica| {
         if calls.has_lapsed_since(now) {
             return (Vec::new(), Copied::default());
@@ -291,7 +301,7 @@ pub(crate) fn run_now(
         // `run_all` sets the key hash for each command.
         let mut database =
             Database { store: replica, now, unix_ms, place: KeyHash(0), number, copies: store.copies(), writer: None };
-        run_all(store, calls, &mut database, commands, &Senders::default(), Basis::Nothing, |_| false)
+        run_all(store, calls, &mut database, &mut commands, &Senders::default(), Basis::Nothing, |_| false)
     })
 }
 
@@ -330,11 +340,11 @@ impl TicketedRun {
 }
 
 /// Runs commands for keys that this node serves. Those of one client at one key hash run together or not at all.
-fn run_all<'a>(
+fn run_all(
     store: &Store,
     calls: &Calls,
     database: &mut Database<'_, Caller>,
-    commands: impl ExactSizeIterator<Item = (KeyHash, Few<&'a [u8]>)> + Clone,
+    commands: &mut [Prepared<'_>],
     senders: &Senders,
     basis: Basis,
     is_held: impl Fn(KeyHash) -> bool,
@@ -342,8 +352,12 @@ fn run_all<'a>(
     let number = database.number;
     let is_shared = senders.are_several();
     if commands.len() > 1 {
-        let keys = commands.clone().map(|(key_hash, arguments)| (key_hash, inline_key(number, arguments[1])));
+        let keys = commands.iter().map(|command| (command.key_hash, inline_key(number, command.key())));
         database.store.entries().prefetch(keys);
+        // Shared calls have only reads or only writes, and so do most pipelines.
+        if database.copies > 0 && !commands[0].is_read() {
+            database.store.prefetch_holders(commands.iter().map(|command| command.key_hash));
+        }
     }
     let worked_before = database.store.worked();
     let mut further_clients = senders.further_clients.iter().peekable();
@@ -356,7 +370,10 @@ fn run_all<'a>(
     let mut count = 0;
     let mut reply_bytes = 0;
     let mut served = calls.served_counter();
-    for (at, (key_hash, arguments)) in commands.clone().enumerate() {
+    for at in 0..commands.len() {
+        let content = commands[at].content.take();
+        let command = &commands[at];
+        let key_hash = command.key_hash;
         let worked = database.store.worked().wrapping_sub(worked_before);
         let is_next_client = further_clients.next_if_eq(&&at).is_some();
         if is_next_client || last_key_hash != Some(key_hash) {
@@ -366,13 +383,13 @@ fn run_all<'a>(
             last_key_hash = Some(key_hash);
             database.place = key_hash;
             let has_room = count < COMMANDS_MAX && reply_bytes < ANSWER_BYTES_MAX && worked < WORK_BYTES_MAX;
-            let delays_others = is_shared && shared::is_large(database, arguments[1]);
-            decision = if !has_room || delays_others || !is_available(database, arguments[0]) {
+            let delays_others = is_shared && shared::is_large(database, command.key());
+            decision = if !has_room || delays_others || !is_available(database, command.name()) {
                 Decision::Postpone
             } else if database.store.has_losses() {
                 let client_end = further_clients.peek().map_or(usize::MAX, |next| **next);
-                let together = commands.clone().take(client_end).skip(at).take_while(|(other, _)| *other == key_hash);
-                let basis = database.basis_in_gaps(basis, together.map(|(_, arguments)| arguments));
+                let together = commands.iter().take(client_end).skip(at).take_while(|other| other.key_hash == key_hash);
+                let basis = database.basis_in_gaps(basis, together.map(|other| &other.arguments));
                 basis.map_or(Decision::Refuse, Decision::Run)
             } else {
                 Decision::Run(basis)
@@ -404,8 +421,8 @@ fn run_all<'a>(
             }
             Decision::Run(basis) => {
                 let is_too_much = worked > TOGETHER_WORK_BYTES_MAX || reply_bytes > TOGETHER_ANSWER_BYTES_MAX;
-                let reply = if is_too_much { too_much() } else { database.run_on(basis, &arguments) };
-                served.count(arguments[1], || label(number));
+                let reply = if is_too_much { too_much() } else { database.run_on(basis, &command.arguments, content) };
+                served.count(command.key(), || label(number));
                 count += 1;
                 reply_bytes += reply.memory();
                 Some(reply)
@@ -415,10 +432,11 @@ fn run_all<'a>(
     if let Some(run) = ticketed {
         run.end(database, &replies);
     }
-    let have_run = commands.enumerate().filter(|(at, _)| replies[*at].is_some() && refused.binary_search(at).is_err());
-    let keys = have_run.flat_map(|(_, (key_hash, arguments))| {
-        let count = count_keys(arguments[0]);
-        arguments.into_iter().skip(1).take(count).map(move |key| (key_hash, inline_key(number, key)))
+    let have_run =
+        commands.iter().enumerate().filter(|(at, _)| replies[*at].is_some() && refused.binary_search(at).is_err());
+    let keys = have_run.flat_map(|(_, command)| {
+        let keys = command.arguments[1..].iter().take(count_keys(command.name()));
+        keys.map(move |key| (command.key_hash, inline_key(number, key)))
     });
     let copied = Copied::of(store, database.store, database.now, keys.chain(receipts));
     (replies, copied)

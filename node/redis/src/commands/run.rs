@@ -4,7 +4,7 @@ use swimring_membership::Instant;
 use swimring_ring::KeyHash;
 use swimring_values::replica::stored::collection::Kind;
 use swimring_values::replica::stored::counter::Writer;
-use swimring_values::replica::stored::entries::Entry;
+use swimring_values::replica::stored::entries::{Entry, KeyValue};
 use swimring_values::replica::{Basis, Replica, WriteOptions};
 
 use super::parser::number;
@@ -64,15 +64,16 @@ pub struct Database<'a, W> {
 impl<W> Database<'_, W> {
     /// Runs a command. `arguments` begins with its name.
     pub fn run(&mut self, arguments: &[&[u8]]) -> Reply {
-        self.run_on(Basis::Nothing, arguments)
+        self.run_on(Basis::Nothing, arguments, None)
     }
 
     /// Like [`run`](Self::run). `basis`: whether the client has read the key before, so that even `SET` and `DEL` depend on its value.
-    pub(crate) fn run_on(&mut self, basis: Basis, arguments: &[&[u8]]) -> Reply {
-        self.dispatch(basis, arguments).unwrap_or_else(|error| error)
+    /// `content`: see [`strings::content_of`].
+    pub(crate) fn run_on(&mut self, basis: Basis, arguments: &[&[u8]], content: Option<KeyValue>) -> Reply {
+        self.dispatch(basis, arguments, content).unwrap_or_else(|error| error)
     }
 
-    fn dispatch(&mut self, basis: Basis, command: &[&[u8]]) -> CommandResult {
+    fn dispatch(&mut self, basis: Basis, command: &[&[u8]], content: Option<KeyValue>) -> CommandResult {
         let [name, key, arguments @ ..] = command else { return Err(syntax_error()) };
         let definition = table::definition_at_owner(name).ok_or_else(syntax_error)?;
         let name = definition.spec.name;
@@ -83,7 +84,7 @@ impl<W> Database<'_, W> {
         match definition.family {
             Family::Generic => generic::dispatch(self, command, basis),
             Family::Renames => renames::dispatch(self, command),
-            Family::Strings => strings::dispatch(self, command, basis),
+            Family::Strings => strings::dispatch(self, command, content, basis),
             Family::Hashes => hashes::dispatch(self, command),
             Family::Lists => lists::dispatch(self, command),
             Family::Sets => sets::dispatch(self, command),
@@ -153,11 +154,18 @@ impl<W> Database<'_, W> {
         expires: Option<Instant>,
         basis: Basis,
     ) -> Result<(), Reply> {
-        self.work(value.len());
-        let mut head = inline_key(self.number, key);
-        head.push(kind);
-        // The kind is allocated as the end of the key, so that the value is copied once.
-        let content = self.store.allocate(&head, value).with_key_of(head.len() - 1);
+        let content = content_with_kind(self.number, key, kind, value, |head, rest| self.store.allocate(head, rest));
+        self.write_content(content, expires, basis)
+    }
+
+    /// Stores a key and a value that begins with its kind.
+    pub(super) fn write_content(
+        &mut self,
+        content: KeyValue,
+        expires: Option<Instant>,
+        basis: Basis,
+    ) -> Result<(), Reply> {
+        self.work(content.value().len() - 1);
         let stored = self.store.write(self.now, self.place, content, self.terms(expires), basis);
         stored.map(|_| ()).map_err(|_| full())
     }
@@ -182,6 +190,20 @@ impl<W> Database<'_, W> {
     pub(super) fn delete(&mut self, key: &[u8], basis: Basis) -> bool {
         self.store.remove(self.now, self.place, &inline_key(self.number, key), self.terms(None), basis)
     }
+}
+
+/// Joins the stored key, the kind and the value.
+pub(super) fn content_with_kind(
+    database: u8,
+    key: &[u8],
+    kind: u8,
+    value: &[u8],
+    allocate: impl FnOnce(&[u8], &[u8]) -> KeyValue,
+) -> KeyValue {
+    let mut head = inline_key(database, key);
+    head.push(kind);
+    // The kind is allocated as the end of the key, so that the value is copied once.
+    allocate(&head, value).with_key_of(head.len() - 1)
 }
 
 pub(crate) fn integer(text: &[u8]) -> Result<i64, Reply> {

@@ -5,35 +5,58 @@ use std::borrow::Cow;
 use swimring_membership::Instant;
 use swimring_values::replica::Basis;
 use swimring_values::replica::stored::counter::{COUNTER, Counter};
-use swimring_values::replica::stored::entries::Entry;
+use swimring_values::replica::stored::entries::{Entry, KeyValue};
 
 use super::expiry::{Expiry, TimeFormat};
 use super::number::add;
 use super::parser::number;
 use super::reply::Reply;
-use super::run::{CommandResult, Database, KeyCommand, STRING, integer, syntax_error, wrong_kind};
-use super::{bit_fields, inline_key};
+use super::run::{CommandResult, Database, KeyCommand, STRING, content_with_kind, integer, syntax_error, wrong_kind};
+use super::{bit_fields, check_key, inline_key};
 
-pub(super) fn dispatch<W>(database: &mut Database<'_, W>, command: KeyCommand<'_>, basis: Basis) -> CommandResult {
+/// The key and the value as the store will keep them, if a command stores one of its arguments as it is. Needs no lock.
+pub(crate) fn content_of(database: u8, command: &[&[u8]], allocate: fn(&[u8], &[u8]) -> KeyValue) -> Option<KeyValue> {
+    let ([b"SET" | b"GETSET" | b"SETNX", key, value, ..] | [b"SETEX" | b"PSETEX", key, _, value]) = command else {
+        return None;
+    };
+    check_key(key).ok()?;
+    Some(content_with_kind(database, key, STRING, value, allocate))
+}
+
+/// A string that a command is about to store.
+struct NewString<'a> {
+    value: &'a [u8],
+    /// See [`content_of`].
+    content: Option<KeyValue>,
+}
+
+/// `content`: see [`content_of`].
+pub(super) fn dispatch<W>(
+    database: &mut Database<'_, W>,
+    command: KeyCommand<'_>,
+    content: Option<KeyValue>,
+    basis: Basis,
+) -> CommandResult {
     let KeyCommand { name, key, arguments } = command;
+    let new = |value| NewString { value, content };
     match (name, arguments) {
         ("GET", []) => database.get(key),
-        ("SET", [value, options @ ..]) => database.set(key, value, options, basis),
+        ("SET", [value, options @ ..]) => database.set(key, new(value), options, basis),
         ("GETDEL", []) => {
             let held = database.get(key)?;
             database.remove(key);
             Ok(held)
         }
         ("GETEX", options) => database.get_and_expire(key, options),
-        ("GETSET", [value]) => database.set(key, value, &[b"GET"], basis),
+        ("GETSET", [value]) => database.set(key, new(value), &[b"GET"], basis),
         ("SETNX", [value]) => {
-            let is_set = database.set(key, value, &[b"NX"], basis)? != Reply::Null;
+            let is_set = database.set(key, new(value), &[b"NX"], basis)? != Reply::Null;
             Ok(Reply::Integer(is_set.into()))
         }
         ("SETEX" | "PSETEX", [time, value]) => {
             let format = if name == "SETEX" { TimeFormat::Seconds } else { TimeFormat::Milliseconds };
             let expiry = database.expiry_of_positive(format, time, name)?;
-            database.set_until(key, value, expiry, basis)?;
+            database.set_until(key, new(value), expiry, basis)?;
             Ok(Reply::ok())
         }
         ("APPEND", [more]) => database.append(key, more),
@@ -118,12 +141,19 @@ impl<W> Database<'_, W> {
     }
 
     /// Stores a string. A number under a key without a value begins a counter, as rate limiters do.
-    fn put_string(&mut self, key: &[u8], value: &[u8], expires: Option<Instant>, basis: Basis) -> Result<(), Reply> {
-        match number(value) {
-            Some(start) if self.entry(key).is_none() => {
+    fn put_string(
+        &mut self,
+        key: &[u8],
+        new: NewString<'_>,
+        expires: Option<Instant>,
+        basis: Basis,
+    ) -> Result<(), Reply> {
+        match (number(new.value), new.content) {
+            (Some(start), _) if self.entry(key).is_none() => {
                 self.write(key, COUNTER, &Counter::begin(self.origin(key), start).encode(), expires, basis)
             }
-            _ => self.write(key, STRING, value, expires, basis),
+            (_, Some(content)) => self.write_content(content, expires, basis),
+            (_, None) => self.write(key, STRING, new.value, expires, basis),
         }
     }
 
@@ -131,7 +161,7 @@ impl<W> Database<'_, W> {
         Ok(self.string(key)?.map_or(Reply::Null, Reply::text))
     }
 
-    fn set(&mut self, key: &[u8], value: &[u8], options: &[&[u8]], basis: Basis) -> CommandResult {
+    fn set(&mut self, key: &[u8], new: NewString<'_>, options: &[&[u8]], basis: Basis) -> CommandResult {
         let options = SetOptions::parse(options)?;
         let expiry = options.time.map(|(format, time)| self.expiry_of_positive(format, time, "SET")).transpose()?;
         let old_value = if options.returns_old_value { Some(self.get(key)?) } else { None };
@@ -140,16 +170,16 @@ impl<W> Database<'_, W> {
         }
         let basis = if options.must_exist.is_some() { Basis::EarlierValue } else { basis };
         match expiry {
-            Some(expiry) => self.set_until(key, value, expiry, basis)?,
-            None if options.keeps_ttl => self.put_string(key, value, self.expires(key), basis)?,
-            None => self.put_string(key, value, None, basis)?,
+            Some(expiry) => self.set_until(key, new, expiry, basis)?,
+            None if options.keeps_ttl => self.put_string(key, new, self.expires(key), basis)?,
+            None => self.put_string(key, new, None, basis)?,
         }
         Ok(old_value.unwrap_or_else(Reply::ok))
     }
 
-    fn set_until(&mut self, key: &[u8], value: &[u8], expiry: Expiry, basis: Basis) -> Result<(), Reply> {
+    fn set_until(&mut self, key: &[u8], new: NewString<'_>, expiry: Expiry, basis: Basis) -> Result<(), Reply> {
         match expiry {
-            Expiry::At(at) => self.put_string(key, value, Some(at), basis),
+            Expiry::At(at) => self.put_string(key, new, Some(at), basis),
             Expiry::Past => {
                 self.delete(key, basis);
                 Ok(())

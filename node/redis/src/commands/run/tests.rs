@@ -34,6 +34,13 @@ fn store(now: Instant) -> Replica<()> {
 
 /// Runs commands, one a line: seconds since the start, the command, and the answer after `=>`.
 fn play(script: &str) {
+    play_with(script, |database, words| database.run(words));
+    play_with(script, |database, words| {
+        database.run_on(Basis::Nothing, words, strings::content_of(database.number, words, KeyValue::new))
+    });
+}
+
+fn play_with(script: &str, run: impl Fn(&mut Database<'_, ()>, &[&[u8]]) -> Reply) {
     let start = Instant::from_millis(1_000);
     let mut store = store(start);
     for line in script.lines().map(str::trim).filter(|line| !line.is_empty()) {
@@ -43,8 +50,9 @@ fn play(script: &str) {
         let words: Vec<&[u8]> = words.map(|word| if word == "''" { b"" } else { word.as_bytes() }).collect();
         let now = start + Duration::from_secs(seconds);
         let unix_ms = 1_000_000 + seconds as i64 * 1_000;
-        let reply = Database { store: &mut store, now, unix_ms, place: KeyHash(5), number: 0, copies: 1, writer: None }
-            .run(&words);
+        let mut database =
+            Database { store: &mut store, now, unix_ms, place: KeyHash(5), number: 0, copies: 1, writer: None };
+        let reply = run(&mut database, &words);
         let mut out = Vec::new();
         reply.write(false, &mut out);
         let shown = String::from_utf8(out).unwrap().replace("\r\n", " ");
