@@ -6,7 +6,7 @@
 use std::error::Error;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use clap::Parser;
 use quinn::{AckFrequencyConfig, Endpoint, RecvStream, SendStream, TransportConfig};
@@ -22,6 +22,8 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 const VALUE: [u8; 128] = [b'x'; 128];
 /// Each command and each message arrives in one piece, because only one is in flight.
 const MESSAGE_BYTES_MAX: usize = 1_024;
+/// How long a relay waits for another one to start.
+const START_TIMEOUT: Duration = Duration::from_secs(30);
 
 type Outcome<T> = Result<T, Box<dyn Error + Send + Sync>>;
 
@@ -106,7 +108,11 @@ async fn dial(
             streams.push(None);
             continue;
         }
+        let deadline = Instant::now() + START_TIMEOUT;
         while !std::fs::exists(certificate_file(peer))? {
+            if Instant::now() > deadline {
+                return Err(format!("relay {peer} has not started within {START_TIMEOUT:?}").into());
+            }
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
         let mut config = tls::client_config(std::fs::read(certificate_file(peer))?.into());
