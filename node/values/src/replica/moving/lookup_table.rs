@@ -1,9 +1,9 @@
 //! A map that every write enters and leaves, under the store's lock. An ordered map would move its neighbours each time.
 
-use std::hash::Hash;
+use std::hash::{BuildHasher, Hash};
 
 use foldhash::fast::FixedState;
-use hashbrown::HashMap;
+use hashbrown::hash_table::{Entry, HashTable};
 use swimring_membership::ordered::sort;
 
 /// The most slots that an empty table keeps.
@@ -11,12 +11,16 @@ const KEPT_CAPACITY: usize = 256;
 
 /// Its keys are numbers that clients cannot choose freely. It lists them only in their order, so decisions are reproducible.
 #[derive(Debug)]
-pub(super) struct LookupTable<K, V>(HashMap<K, V, FixedState>);
+pub(super) struct LookupTable<K, V>(HashTable<(K, V)>);
 
 impl<K, V> Default for LookupTable<K, V> {
     fn default() -> Self {
-        Self(HashMap::default())
+        Self(HashTable::new())
     }
+}
+
+fn hash_of(key: impl Hash) -> u64 {
+    FixedState::default().hash_one(key)
 }
 
 impl<K: Copy + Ord + Hash, V> LookupTable<K, V> {
@@ -29,31 +33,37 @@ impl<K: Copy + Ord + Hash, V> LookupTable<K, V> {
     }
 
     pub(super) fn contains_key(&self, key: &K) -> bool {
-        self.0.contains_key(key)
+        self.get(key).is_some()
     }
 
     pub(super) fn get(&self, key: &K) -> Option<&V> {
-        self.0.get(key)
+        self.0.find(hash_of(key), |(held, _)| held == key).map(|(_, value)| value)
     }
 
     pub(super) fn get_mut(&mut self, key: &K) -> Option<&mut V> {
-        self.0.get_mut(key)
+        self.0.find_mut(hash_of(key), |(held, _)| held == key).map(|(_, value)| value)
     }
 
     pub(super) fn get_or_insert_with(&mut self, key: K, new: impl FnOnce() -> V) -> &mut V {
-        self.0.entry(key).or_insert_with(new)
+        let (_, value) = self.entry(key).or_insert_with(|| (key, new())).into_mut();
+        value
     }
 
     pub(super) fn insert(&mut self, key: K, value: V) {
-        self.0.insert(key, value);
+        self.entry(key).insert((key, value));
+    }
+
+    fn entry(&mut self, key: K) -> Entry<'_, (K, V)> {
+        self.0.entry(hash_of(key), |(held, _)| *held == key, |(held, _)| hash_of(held))
     }
 
     pub(super) fn remove(&mut self, key: &K) -> Option<V> {
-        let removed = self.0.remove(key);
+        let entry = self.0.find_entry(hash_of(key), |(held, _)| held == key).ok()?;
+        let ((_, removed), _) = entry.remove();
         if self.is_empty() {
-            self.0.shrink_to(KEPT_CAPACITY);
+            self.0.shrink_to(KEPT_CAPACITY, |(held, _)| hash_of(held));
         }
-        removed
+        Some(removed)
     }
 
     /// The keys of those values that are `wanted`, the lowest first.
@@ -68,7 +78,7 @@ impl<K: Copy + Ord + Hash, V> LookupTable<K, V> {
     }
 
     pub(super) fn into_values(mut self) -> impl Iterator<Item = V> {
-        self.keys().into_iter().filter_map(move |key| self.0.remove(&key))
+        self.keys().into_iter().filter_map(move |key| self.remove(&key))
     }
 }
 
