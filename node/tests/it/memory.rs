@@ -97,3 +97,39 @@ fn sets_are_intersected_and_subtracted_with_and_without_a_common_tag() {
         assert!(client.ask(&["SINTER", &all, &none]).starts_with("-WRONGTYPE"));
     }
 }
+
+#[test]
+fn a_full_node_answers_each_long_write_of_a_pipeline() {
+    let testbed = Testbed::new();
+    let [a] = testbed.cluster(&[REDIS, &["--max-memory", "1MiB"]].concat());
+    let value = "v".repeat(4 << 20);
+    let pipeline = set_command(&value).repeat(3);
+    // It depends on the timing which read gets the last bytes.
+    for _ in 0..60 {
+        let mut client = RedisClient::of(&a);
+        client.send(&pipeline);
+        for _ in 0..3 {
+            assert!(client.line().is_some_and(|reply| reply.starts_with("-OOM")));
+        }
+    }
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn a_pipeline_of_refused_writes_does_not_pile_up_in_memory() {
+    const BUDGET: u64 = 256 << 20;
+    const WRITES: usize = 400;
+    let testbed = Testbed::new();
+    let [a] = testbed.cluster(&[REDIS, &["--memory", "256MiB", "--max-memory", "1MiB"]].concat());
+    let lengths = (0..WRITES).map(|number| (1 << 20) + number * 389_123 % (1 << 20));
+    let pipeline: String = lengths.map(|length| set_command(&"v".repeat(length))).collect();
+    let mut client = RedisClient::of(&a);
+    client.send(&pipeline);
+    let resident = number_in_info(&a, "used_memory_rss");
+    assert!(resident < BUDGET, "{resident}");
+    assert_eq!(client.lines(WRITES).matches("-OOM").count(), WRITES);
+}
+
+fn set_command(value: &str) -> String {
+    format!("*3\r\n$3\r\nSET\r\n$4\r\npage\r\n${}\r\n{value}\r\n", value.len())
+}

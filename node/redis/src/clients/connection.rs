@@ -90,6 +90,7 @@ impl<S: Stream> Connection<'_, S> {
     async fn answer_all(&mut self) {
         loop {
             let has_run = self.run_commands().await;
+            let seen_bytes = self.input.len();
             // The commands before malformed input still run.
             let malformed = if self.has_commands() { None } else { self.malformed };
             if let Some(malformed) = malformed {
@@ -111,7 +112,8 @@ impl<S: Stream> Connection<'_, S> {
                 }
                 Sent::NoRoom | Sent::Failed => return,
             }
-            let has_more = self.has_commands() || has_run && !self.input.is_empty();
+            let has_unseen_input = self.input.len() > seen_bytes || has_run && !self.input.is_empty();
+            let has_more = self.has_commands() || has_unseen_input;
             match if has_more { Received::More } else { self.wait_for_input(stage).await } {
                 Received::More => {}
                 Received::NoRoom => return Box::pin(self.refuse_command()).await,
@@ -242,10 +244,14 @@ impl<S: Stream> Connection<'_, S> {
 
     /// Whether the client has sent more than was answered, or is in the middle of a transaction.
     fn expects_more(&mut self) -> bool {
+        let has_input = self.parser.is_within_command() || !self.input.is_empty() || self.has_commands();
+        if has_input || self.session.is_in_transaction() {
+            return true;
+        }
+        // Only now, because no limit applies to this read.
         self.input.reserve(BUFFER_BYTES);
         self.stream.read_arrived(&mut self.input);
-        let has_input = self.parser.is_within_command() || !self.input.is_empty() || self.has_commands();
-        has_input || self.session.is_in_transaction()
+        !self.input.is_empty()
     }
 
     /// Sends the output, and clears it.
