@@ -2,7 +2,7 @@
 name: swimring
 
 x-node: &node
-  image: swimring:0.1.6
+  image: swimring:0.1.7
   environment:
     SWIMRING_TOKEN: ${SWIMRING_TOKEN:?write it into .env}
     SWIMRING_SEED: swimring-0:7946,swimring-1:7946,swimring-2:7946

@@ -45,7 +45,7 @@ spec:
                 matchLabels: { app: swimring }
       containers:
         - name: swimring
-          image: registry.example.com/swimring:0.1.6
+          image: registry.example.com/swimring:0.1.7
           env:
             - { name: POD_IP, valueFrom: { fieldRef: { fieldPath: status.podIP } } }
             # A file instead of a variable, so that the CA can be replaced without a restart.

@@ -20,8 +20,8 @@ const BY_HAND: &str = "Three nodes by hand";
 /// The commands of all other sections of README.md, which other checks cover.
 const NOT_RUN: [&str; 4] = [
     // The release workflow runs these two, and `development.rs` runs the program with the image's variables.
-    "docker build -f docs/deploy/Containerfile -t swimring:0.1.6 .",
-    "docker run --rm -p 127.0.0.1:6379:6379 -p 127.0.0.1:9090:9090 -e SWIMRING_REDIS_PASSWORD=secret swimring:0.1.6 dev",
+    "docker build -f docs/deploy/Containerfile -t swimring:0.1.7 .",
+    "docker run --rm -p 127.0.0.1:6379:6379 -p 127.0.0.1:9090:9090 -e SWIMRING_REDIS_PASSWORD=secret swimring:0.1.7 dev",
     // `demo.rs` runs demos.
     "cargo run -- demo",
     // That runs this test.
