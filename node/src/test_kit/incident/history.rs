@@ -15,6 +15,8 @@ pub type Period = Range<Duration>;
 
 /// The end of what has not ended.
 pub const NEVER: Duration = Duration::from_secs(u32::MAX as u64);
+/// One for each arc of the simulator's rings.
+pub const SAMPLED_HASHES: u64 = 1_024;
 
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -31,6 +33,8 @@ pub struct History {
     pub snapshots: Vec<Snapshot>,
     /// For each ring that a node has had: the owner of each key, and the nodes with its copies.
     pub rings: Vec<Vec<Vec<usize>>>,
+    /// For each of these rings: the owners of [`SAMPLED_HASHES`] evenly spaced key hashes. Traces before 0.1.7 have none.
+    pub sampled_owners: Vec<Vec<Option<usize>>>,
     pub disk_losses: Vec<DiskLoss>,
     pub set_aside: Vec<SetAside>,
     pub runs: Vec<Run>,
@@ -125,14 +129,20 @@ pub struct NodeState {
     pub process: Process,
     pub links: Links,
     pub is_ready: bool,
+    /// The code of the reason why it is not ready, as in `status --json`.
+    pub reason: Option<String>,
     pub is_cordoned: bool,
     pub is_ejected: bool,
     /// Whether it is meant to have neither keys nor a vote: it has no weight, or could not follow epochs.
     pub is_bystander: bool,
     /// The members that it considers neither dead nor ejected, itself included.
     pub present: Nodes,
+    /// Those of them that it suspects.
+    pub suspects: Nodes,
     /// An index of [`History::rings`].
     pub ring: Option<usize>,
+    /// Likewise. Services, routers and the front door follow this ring, which keeps dead members until their leases end.
+    pub public_ring: Option<usize>,
     /// Likewise. Under the majority rule, this ring places the values, and the other one routes the calls.
     pub ring_of_epoch: Option<usize>,
     /// Under the majority rule: how many voters it knows of, and whether it is one of them.
@@ -144,6 +154,8 @@ pub struct NodeState {
     /// Whether it waits for nodes with saved values.
     pub awaits_nodes: bool,
     pub has_dropped_tombstones: bool,
+    /// Whether its store has most of what clients may add. One more value can fill a small store.
+    pub is_nearly_full: bool,
     /// The era of its epochs. Clusters that were founded separately have different ones.
     pub era: Option<u64>,
     pub volume: Volume,

@@ -4,19 +4,24 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use swimring_membership::ordered::OrderedMap;
-use swimring_membership::{Member, NodeId, Phase};
+use swimring_membership::{Member, NodeId, Phase, State};
 use swimring_proto::diagnosis::Severity;
 use swimring_redis::commands::tag;
-use swimring_ring::Ring;
+use swimring_ring::{KeyHash, Ring};
 use swimring_runtime::spawning::spawn;
 use tokio::time::{sleep, timeout};
 
 use super::actions::COMMAND_TIMEOUT;
 use super::{POLL_EVERY, Stage, files};
-use crate::test_kit::incident::history::{Key, Links, NEVER, NodeState, Process, SetAside, Snapshot, Status};
+use crate::test_kit::incident::history::{
+    Key, Links, NEVER, NodeState, Process, SAMPLED_HASHES, SetAside, Snapshot, Status,
+};
 use crate::test_kit::incident::script::Script;
 use crate::test_kit::sim::{is_refused, unsettled};
 use crate::{Store, Swimring, View};
+
+/// See [`NodeState::is_nearly_full`].
+const NEARLY_FULL_PERCENT: usize = 75;
 
 impl Stage {
     pub(super) fn begin_history(&self, script: &Script) {
@@ -88,16 +93,20 @@ impl Stage {
         let view = node.view();
         let store = node.values.store();
         let standing = node.host.calls().majority.as_ref().map(|majority| majority.standing()).unwrap_or_default();
+        let suspects = view.members().filter(|member| member.is_in_service() && member.state == State::Suspect);
         NodeState {
             process,
             links,
             is_ready: node.is_ready(),
+            reason: node.host.calls().why_not_ready().map(|reason| reason.code().into()),
             is_cordoned: view.member(node.id()).is_some_and(|own| own.record.phase() == Phase::Draining),
             is_ejected: view.member(node.id()).is_some_and(|own| own.record.is_ejected()),
             is_bystander: is_refused(&node)
                 || view.member(node.id()).is_some_and(|own| own.record.profile().weight == 0),
             present: self.present_in(&view).into_values().collect(),
+            suspects: self.numbers_of(suspects).into_values().collect(),
             ring: Some(self.record_ring(&node, view.value_ring())),
+            public_ring: Some(self.record_ring(&node, view.ring())),
             ring_of_epoch: ring_of_epoch(&view).map(|ring| self.record_ring(&node, &ring)),
             voters: standing.voters,
             has_vote: standing.has_vote,
@@ -105,6 +114,7 @@ impl Stage {
             has_gap: store.is_some_and(|store| !store.gap_members().is_empty()),
             awaits_nodes: store.is_some_and(Store::is_awaiting_nodes),
             has_dropped_tombstones: store.is_some_and(|store| store.dropped_tombstones().deletions > 0),
+            is_nearly_full: store.is_some_and(is_nearly_full),
             era: view.agreement().and_then(|agreement| Some(agreement.lists.as_ref()?.era())),
             volume: disk.volume(),
             sync_time: disk.sync_time(),
@@ -134,9 +144,14 @@ impl Stage {
                 let owners = ring.owners(node.hash(tag(key.name.as_bytes())), count);
                 owners.iter().filter_map(|owner| numbers.get(&owner.id).copied()).collect()
             };
+            let owner_of = |sample: u64| {
+                let owner = ring.owner(KeyHash(sample << (u64::BITS - SAMPLED_HASHES.ilog2()))).ok()?;
+                numbers.get(&owner).copied()
+            };
             let mut history = self.history();
             let holders = history.keys.iter().map(holders_of).collect();
             history.rings.push(holders);
+            history.sampled_owners.push((0..SAMPLED_HASHES).map(owner_of).collect());
         }
         index
     }
@@ -184,6 +199,14 @@ impl Stage {
         self.history().statuses.push(status);
         true
     }
+}
+
+fn is_nearly_full(store: &Store) -> bool {
+    let data = store.data();
+    let of_budget = store.memory_use().fill_percent.map_or(0, usize::from);
+    let of_entries = 100 * data.entries / data.entries_max.max(1);
+    let of_bytes = 100 * data.bytes / data.bytes_max.max(1);
+    of_budget.max(of_entries).max(of_bytes) >= NEARLY_FULL_PERCENT
 }
 
 /// `None` also while the view lacks an owner of the epoch, as in a process that has just started.
