@@ -130,7 +130,7 @@ const OUTSIDE: [&str; 12] = [
 ];
 
 /// Files of the node that may use the operating system, and why.
-const MAY_USE_IT: [(&str, &str); 21] = [
+const MAY_USE_IT: [(&str, &str); 20] = [
     ("development/registry.rs", "how real processes on one machine find each other"),
     ("options/advertise.rs", "an option of a real process"),
     ("options/seed_file.rs", "an option of a real process"),
@@ -148,7 +148,6 @@ const MAY_USE_IT: [(&str, &str); 21] = [
     ("transport/tls.rs", "checks an identity when the operating system reads it"),
     ("transport/server_certificate.rs", "for the TCP listeners of clients, outside a node"),
     ("transport/client_tls.rs", "for the TCP listeners of clients, outside a node"),
-    ("clients/connection.rs", "serves a TCP connection of a Redis client, and is fair to its input and its messages"),
     ("map/turn.rs", "only names the type of a time of day that `System` has read"),
     ("lua/meter.rs", "measures the CPU time of scripts"),
     ("background.rs", "the threads of long scripts"),

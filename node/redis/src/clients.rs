@@ -32,6 +32,8 @@ mod calling;
 mod connection;
 mod direct;
 mod health;
+#[doc(hidden)]
+pub mod in_memory;
 mod info;
 mod keyed;
 mod list;
@@ -137,6 +139,23 @@ struct Shared {
     closing: CancellationToken,
 }
 
+impl Shared {
+    fn new(redis: Redis, passwords: Option<Passwords>) -> Arc<Self> {
+        Arc::new(Self {
+            buffers: Arc::new(redis.store().map(Buffers::of).unwrap_or_default()),
+            clients: redis.common.client_lists.add(),
+            redis,
+            passwords,
+            commands: counts::commands(),
+            failed_logins: Mutex::default(),
+            log_dedup: Once::default(),
+            permits: telemetry::client_places::open("Redis", CLIENTS_MAX),
+            has_move_listeners: AtomicBool::new(false),
+            closing: CancellationToken::new(),
+        })
+    }
+}
+
 /// Closes all connections when it is dropped, also if the caller of [`serve_all`] stops waiting.
 struct CloseOnDrop<'a>(&'a Shared);
 
@@ -154,22 +173,16 @@ pub async fn serve_all(
     passwords: Option<Passwords>,
     ending: CancellationToken,
 ) {
-    let shared = Arc::new(Shared {
-        buffers: Arc::new(redis.store().map(Buffers::of).unwrap_or_default()),
-        clients: redis.common.client_lists.add(),
-        redis,
-        passwords,
-        commands: counts::commands(),
-        failed_logins: Mutex::default(),
-        log_dedup: Once::default(),
-        permits: telemetry::client_places::open("Redis", CLIENTS_MAX),
-        has_move_listeners: AtomicBool::new(false),
-        closing: CancellationToken::new(),
-    });
+    let shared = Shared::new(redis, passwords);
     let connections = TaskTracker::new();
-    let close_all = CloseOnDrop(&shared);
     let accepting = listeners.into_iter().map(|listener| accept(listener, &shared, &connections));
-    let serving = join(join_all(accepting), health::send_clients_away(&shared.redis, &shared.clients));
+    serve_until(ending, &shared, &connections, join_all(accepting)).await;
+}
+
+/// Lets `accepting` add connections until `ending` is cancelled, and then closes them in stages.
+async fn serve_until(ending: CancellationToken, shared: &Shared, connections: &TaskTracker, accepting: impl Future) {
+    let close_all = CloseOnDrop(shared);
+    let serving = join(accepting, health::send_clients_away(&shared.redis, &shared.clients));
     ending.run_until_cancelled(serving).await;
     connections.close();
     let move_time =
@@ -198,7 +211,7 @@ async fn accept(listener: RedisListener, shared: &Arc<Shared>, connections: &Tas
     }
 }
 
-async fn admit_plain(mut stream: TcpStream, shared: Arc<Shared>) {
+async fn admit_plain(mut stream: impl Stream, shared: Arc<Shared>) {
     let Ok(_permit) = shared.permits.try_acquire() else {
         counts::client_refused();
         return connection::refuse(&mut stream, "max number of clients reached").await;
@@ -235,7 +248,7 @@ async fn admit_tls(stream: TcpStream, address: SocketAddr, tls: Arc<Tls>, shared
 }
 
 async fn serve_client(stream: impl Stream, shared: &Arc<Shared>) {
-    let client = shared.clients.add(stream.tcp());
+    let client = shared.clients.add(stream.socket().tcp());
     let id = client.id;
     let mut session = Session::new(Arc::clone(shared), client);
     connection::serve(stream, &mut session).await;

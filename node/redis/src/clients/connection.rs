@@ -7,9 +7,8 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use futures_util::FutureExt;
-use swimring_runtime::transport::client_tcp::send_with_end;
-use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
-use tokio::net::TcpStream;
+use futures_util::future::select;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::coop::consume_budget;
 use tokio::task::yield_now;
 use tokio::time::Instant;
@@ -20,7 +19,7 @@ use super::list::Stage;
 use super::pacing::{self, SHORT_WEIGHT_MAX};
 use super::pipeline::refusal_after;
 use super::session::{Event, Session};
-use super::stream::{Stream, WRITE_TIMEOUT};
+use super::stream::{Socket, Stream, WRITE_TIMEOUT};
 use crate::commands::parser::{CommandLimits, Malformed, Parser};
 use crate::commands::reply::Reply;
 use crate::commands::split::Command;
@@ -66,6 +65,8 @@ struct Connection<'a, S> {
     share: Share,
     /// Stays set after `RESET`, whose answer may follow long ones.
     has_logged_in: bool,
+    /// Input and events take turns in going first. A client that keeps sending must still get its pub/sub messages, and the reverse.
+    prefers_input: bool,
 }
 
 /// Serves a client until it disconnects, or the node closes the connection.
@@ -81,6 +82,7 @@ pub(super) async fn serve(stream: impl Stream, session: &mut Session) {
         malformed: None,
         output: Vec::new(),
         has_logged_in: false,
+        prefers_input: false,
     };
     connection.answer_all().await;
     connection.stream.close();
@@ -174,7 +176,7 @@ impl<S: Stream> Connection<'_, S> {
             self.commands.clear();
         } else if has_commands {
             // On the heap, so that the memory that a client needs for single commands is small, and stays in the CPU's cache.
-            Box::pin(answer(self.session, self.stream.tcp(), &mut self.commands, &mut self.output)).await;
+            Box::pin(answer(self.session, self.stream.socket(), &mut self.commands, &mut self.output)).await;
         } else if self.parser.is_within_command() {
             // Reading a long command must not keep other clients waiting.
             yield_now().await;
@@ -279,7 +281,7 @@ impl<S: Stream> Connection<'_, S> {
 
     /// Sends the last output, and closes the connection. `is_still_sending`: the client reads only after it has sent much more.
     async fn finish(&mut self, is_still_sending: bool) {
-        send_with_end(self.stream.tcp());
+        self.stream.socket().send_with_end();
         if self.output.is_empty() || matches!(self.send().await, Sent::NoRoom | Sent::Failed) {
             return;
         }
@@ -317,20 +319,41 @@ impl<S: Stream> Connection<'_, S> {
             Received::of(self.stream.read_buf(&mut self.input).await)
         };
         let login_deadline = self.session.login_deadline();
-        // Not biased: a client that keeps sending must still get its pub/sub messages, and the reverse.
-        tokio::select! {
-            received = read => received,
-            event = self.session.next_event(stage) => match event {
-                Event::Message(message) => {
-                    message.write(self.session.is_resp3(), &mut self.output);
-                    Received::More
-                }
-                Event::Stage => Received::More,
-                Event::End => Received::End,
-            },
-            () = wait_until(login_deadline) => Received::End,
+        self.prefers_input = !self.prefers_input;
+        let wakening = {
+            let input = pin!(read.map(Wakening::Input));
+            let event = pin!(self.session.next_event(stage).map(Wakening::Event));
+            tokio::select! {
+                biased;
+                () = wait_until(login_deadline) => return Received::End,
+                wakening = first_of(input, event, self.prefers_input) => wakening,
+            }
+        };
+        match wakening {
+            Wakening::Input(received) => received,
+            Wakening::Event(Event::Message(message)) => {
+                message.write(self.session.is_resp3(), &mut self.output);
+                Received::More
+            }
+            Wakening::Event(Event::Stage) => Received::More,
+            Wakening::Event(Event::End) => Received::End,
         }
     }
+}
+
+/// What ends the wait of an idle connection.
+enum Wakening {
+    Input(Received),
+    Event(Event),
+}
+
+/// Unlike a `select!` that is not biased, this draws no random number, so a simulation can be repeated.
+async fn first_of<T>(
+    one: impl Future<Output = T> + Unpin,
+    other: impl Future<Output = T> + Unpin,
+    prefers_one: bool,
+) -> T {
+    if prefers_one { select(one, other).await.factor_first().0 } else { select(other, one).await.factor_first().0 }
 }
 
 async fn wait_until(deadline: Option<Instant>) {
@@ -354,7 +377,7 @@ async fn shut_down(stream: &mut impl Stream) -> bool {
 }
 
 /// Runs commands, and appends their answers.
-async fn answer(session: &mut Session, socket: &TcpStream, commands: &mut VecDeque<Command>, output: &mut Vec<u8>) {
+async fn answer(session: &mut Session, socket: Socket<'_>, commands: &mut VecDeque<Command>, output: &mut Vec<u8>) {
     // A deep pipeline yields to other clients, although its input never runs out.
     for _ in 1..commands.len() {
         consume_budget().await;
@@ -367,7 +390,7 @@ async fn answer(session: &mut Session, socket: &TcpStream, commands: &mut VecDeq
     });
     // The node repeats nothing for a client that has given up.
     let run = poll_fn(|context| {
-        if is_closed(socket) {
+        if socket.is_closed() {
             client.note_closed();
         }
         run.as_mut().poll(context)
@@ -385,18 +408,13 @@ fn write_replies(session: &Session, replies: impl IntoIterator<Item = Reply>, ou
     }
 }
 
-/// Whether the system has reported that the client has closed its side. That takes no system call.
-fn is_closed(socket: &TcpStream) -> bool {
-    matches!(socket.ready(Interest::READABLE).now_or_never(), Some(Ok(ready)) if ready.is_read_closed())
-}
-
 async fn read_until_closed(stream: &mut impl Stream, input: &mut BytesMut) {
     while input.len() < BLOCKED_INPUT_BYTES_MAX {
         if !matches!(stream.read_buf(input).await, Ok(1..)) {
             return;
         }
     }
-    while !is_closed(stream.tcp()) {
+    while !stream.socket().is_closed() {
         tokio::time::sleep(BLOCKED_CHECK_EVERY).await;
     }
 }

@@ -1,4 +1,5 @@
-//! A client without a socket, for the simulator. Its commands are batched, repeated and woken like those of a connection.
+//! A client without a connection, which the test kit has offered since 0.1.5. Its commands are batched, repeated and woken like
+//! those of a connection. The simulator uses [connections in memory](super::in_memory), which also run the code of sessions.
 
 use std::sync::Arc;
 

@@ -113,12 +113,13 @@ impl Clients {
         })
     }
 
-    pub(super) fn add(&self, stream: &TcpStream) -> Arc<Client> {
-        let shown = |address: std::io::Result<SocketAddr>| address.map_or(String::new(), |address| address.to_string());
+    /// A client in memory has no socket, and so no address.
+    pub(super) fn add(&self, socket: Option<&TcpStream>) -> Arc<Client> {
+        let shown = |address: Option<SocketAddr>| address.map_or(String::new(), |address| address.to_string());
         let client = Arc::new(Client {
             id: self.so_far.fetch_add(1, Ordering::Relaxed) + 1,
-            address: shown(stream.peer_addr()),
-            local: shown(stream.local_addr()),
+            address: shown(socket.and_then(|socket| socket.peer_addr().ok())),
+            local: shown(socket.and_then(|socket| socket.local_addr().ok())),
             since: Instant::now(),
             is_killed: AtomicBool::new(false),
             is_dismissed: AtomicBool::new(false),

@@ -1,34 +1,78 @@
-//! What differs between a client's connection with TLS and one without.
+//! What differs between a client's connection with TLS, one without, and one in memory.
 
 use std::time::Duration;
 
 use bytes::BytesMut;
 use futures_util::FutureExt;
+use swimring_runtime::transport::client_tcp;
 use swimring_runtime::transport::client_tls::TlsStream;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, Interest};
 use tokio::net::TcpStream;
 use tokio::task::coop::unconstrained;
+
+use super::in_memory::Pipe;
 
 /// How long a client may neither take answers nor send commands.
 pub(super) const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The connection of a client.
-pub(super) trait Stream: AsyncRead + AsyncWrite + Unpin + Send {
-    fn tcp(&self) -> &TcpStream;
+pub(super) trait Stream: AsyncRead + AsyncWrite + Unpin + Send + Sized {
+    fn socket(&self) -> Socket<'_>;
 
     /// Reads what has arrived, without waiting. An error shows again when the next answer is sent.
-    fn read_arrived(&mut self, input: &mut BytesMut);
+    fn read_arrived(&mut self, input: &mut BytesMut) {
+        // A task that has used up its budget would read nothing.
+        _ = unconstrained(self.read_buf(input)).now_or_never();
+    }
 
     /// Passes as much of `output` to the system as it takes without waiting. Returns whether that was all.
-    fn send_now(&mut self, output: &mut &[u8]) -> bool;
+    fn send_now(&mut self, output: &mut &[u8]) -> bool {
+        if let Some(Ok(count)) = unconstrained(self.write(output)).now_or_never() {
+            *output = &output[count..];
+        }
+        output.is_empty() && matches!(unconstrained(self.flush()).now_or_never(), Some(Ok(())))
+    }
 
     /// Closes the connection without waiting.
-    fn close(self);
+    fn close(self) {}
+}
+
+/// What carries the bytes of a [`Stream`].
+#[derive(Copy, Clone)]
+pub(super) enum Socket<'a> {
+    Tcp(&'a TcpStream),
+    InMemory(&'a Pipe),
+}
+
+impl<'a> Socket<'a> {
+    pub(super) fn tcp(self) -> Option<&'a TcpStream> {
+        match self {
+            Self::Tcp(socket) => Some(socket),
+            Self::InMemory(_) => None,
+        }
+    }
+
+    /// Whether the system has reported that the client has closed its side. That takes no system call.
+    pub(super) fn is_closed(self) -> bool {
+        match self {
+            Self::Tcp(socket) => {
+                matches!(socket.ready(Interest::READABLE).now_or_never(), Some(Ok(ready)) if ready.is_read_closed())
+            }
+            Self::InMemory(pipe) => pipe.has_peer_closed(),
+        }
+    }
+
+    /// See [`client_tcp::send_with_end`].
+    pub(super) fn send_with_end(self) {
+        if let Some(socket) = self.tcp() {
+            client_tcp::send_with_end(socket);
+        }
+    }
 }
 
 impl Stream for TcpStream {
-    fn tcp(&self) -> &TcpStream {
-        self
+    fn socket(&self) -> Socket<'_> {
+        Socket::Tcp(self)
     }
 
     fn read_arrived(&mut self, input: &mut BytesMut) {
@@ -41,29 +85,21 @@ impl Stream for TcpStream {
         }
         output.is_empty()
     }
-
-    fn close(self) {}
 }
 
 impl Stream for TlsStream {
-    fn tcp(&self) -> &TcpStream {
-        self.get_ref().0
-    }
-
-    fn read_arrived(&mut self, input: &mut BytesMut) {
-        // A task that has used up its budget would read nothing.
-        _ = unconstrained(self.read_buf(input)).now_or_never();
-    }
-
-    fn send_now(&mut self, output: &mut &[u8]) -> bool {
-        if let Some(Ok(count)) = unconstrained(self.write(output)).now_or_never() {
-            *output = &output[count..];
-        }
-        output.is_empty() && matches!(unconstrained(self.flush()).now_or_never(), Some(Ok(())))
+    fn socket(&self) -> Socket<'_> {
+        Socket::Tcp(self.get_ref().0)
     }
 
     fn close(mut self) {
         // Sends `close_notify`. Without it, clients report a TLS error instead of a closed connection.
         _ = unconstrained(self.shutdown()).now_or_never();
+    }
+}
+
+impl Stream for Pipe {
+    fn socket(&self) -> Socket<'_> {
+        Socket::InMemory(self)
     }
 }
