@@ -7,8 +7,11 @@ pub mod history;
 pub mod impact;
 pub mod page;
 pub mod player;
+#[cfg(feature = "runtime")]
+pub mod redis;
 pub mod script;
 pub mod shrink;
 pub mod traffic;
 
 pub use super::seeds::{Ending, run_quietly};
+pub use super::world::ClientShutdown;

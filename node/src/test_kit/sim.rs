@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use futures_util::future::join;
 use swimring_membership::{NodeId, Phase, Rng, State};
 use swimring_proto::eligibility::Reason;
 use swimring_values::replica::Progress;
@@ -19,7 +20,7 @@ use super::incident::history::Process;
 use super::incident::script::{CERTAIN, Port, Quality};
 use super::links::Rule;
 use super::registry::DiscoveryFault;
-use super::world::{App, Request, Running, Shared, Slot};
+use super::world::{App, ClientShutdown, Request, Running, Shared, Slot};
 use crate::stopping::StopPolicy;
 use crate::{Builder, StartError, Swimring};
 
@@ -258,10 +259,11 @@ impl Sim {
         self.0.lock().slots[number].is_leaving = true;
         self.stage().observe();
         let shutdown = self.0.lock().shutdown.clone();
+        let clients = std::mem::take(&mut self.0.lock().slots[number].client_shutdown);
         let leaving = runtime.spawn(async move {
             match shutdown {
                 Some(shutdown) => _ = tokio::time::timeout(GRACE, shutdown(number, node)).await,
-                None => shut_down(&node).await,
+                None => shut_down(&node, clients).await,
             }
         });
         match leaving.await {
@@ -544,14 +546,16 @@ impl Sim {
 }
 
 /// What a node does at SIGTERM, unless the test has its own handler.
-async fn shut_down(node: &Swimring) {
+async fn shut_down(node: &Swimring, clients: ClientShutdown) {
     if node.values.store().is_some_and(|store| store.data().bytes >= LARGE_STORE_BYTES) {
-        let wound_down = node.host.wind_down(StopPolicy::after_values(GRACE), Box::pin(async {})).await;
+        let wound_down = node.host.wind_down(StopPolicy::after_values(GRACE), clients.finish_requests).await;
         // If values are left, the departure continues waiting for them.
         node.hand_over().await;
+        clients.disconnect.await;
         node.host.depart(wound_down).await;
     } else {
-        node.leave(GRACE).await;
+        clients.finish_requests.await;
+        join(clients.disconnect, node.leave(GRACE)).await;
     }
 }
 

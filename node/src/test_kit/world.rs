@@ -6,6 +6,7 @@ use std::sync::atomic::AtomicI64;
 use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use swimring_membership::Rng;
 use swimring_runtime::lock::Lock;
 use swimring_runtime::transport::simulated_identity::{cluster, name_of, token_of};
@@ -38,6 +39,21 @@ pub(super) type App = Arc<dyn Fn(Builder) -> Starting + Send + Sync>;
 /// The application's handler of SIGTERM.
 pub(super) type Shutdown = Arc<dyn Fn(usize, Swimring) -> Pin<Box<dyn Future<Output = ()> + Send>> + Send + Sync>;
 
+/// What the servers of a process add to its graceful shutdown.
+#[expect(clippy::exhaustive_structs, reason = "not a part of the released surface")]
+pub struct ClientShutdown {
+    /// Ends when the clients have finished their requests.
+    pub finish_requests: BoxFuture<'static, ()>,
+    /// Closes the connections of clients that are served to the last.
+    pub disconnect: BoxFuture<'static, ()>,
+}
+
+impl Default for ClientShutdown {
+    fn default() -> Self {
+        Self { finish_requests: Box::pin(async {}), disconnect: Box::pin(async {}) }
+    }
+}
+
 /// What the test asks of the loop, which alone can begin and end processes.
 pub(super) enum Request {
     Start { number: usize, done: oneshot::Sender<Result<Swimring, String>> },
@@ -56,6 +72,8 @@ pub(super) struct Slot {
     /// What a step has installed for the next process, in place of the release with which its plan begins.
     pub(super) installed: Option<Release>,
     pub(super) running: Option<Running>,
+    /// Of the present process, until it leaves.
+    pub(super) client_shutdown: ClientShutdown,
     /// Its state while it does not run.
     pub(super) afterwards: Process,
 }
@@ -71,6 +89,7 @@ impl Slot {
             is_stuck: false,
             installed: None,
             running: None,
+            client_shutdown: ClientShutdown::default(),
             afterwards: Process::Spare,
         }
     }
@@ -251,10 +270,12 @@ impl World {
             Request::Kill { number, done } => {
                 self.shared.network.unplug(number);
                 let running = self.shared.lock().slots[number].running.take();
+                let client_shutdown = std::mem::take(&mut self.shared.lock().slots[number].client_shutdown);
                 let store = running.as_ref().and_then(|running| running.node.values.store());
                 let lost_writes = store.map_or(0, |store| store.lost_writes());
                 self.shared.lock().lost_writes_of_ended += lost_writes;
                 drop(self.nodes.get_mut(number).and_then(Option::take));
+                drop(client_shutdown);
                 drop(running);
                 self.fail_after_panic(format_args!("n{number}"));
                 _ = done.send(());

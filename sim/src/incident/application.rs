@@ -1,9 +1,14 @@
-//! The application that each node of an incident runs: its methods, effects, shards, jobs and tasks for keys.
+//! The application that each node of an incident runs: its Redis port, methods, effects, shards, jobs and tasks for keys.
 
+use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
+use swimring::test_kit::incident::ClientShutdown;
 use swimring::test_kit::incident::player::Stage;
-use swimring::{Activation, Actor, Builder, Copies, Effect, MapOf, Method, Shard, Shards, Tick};
+use swimring::test_kit::incident::redis::RedisPort;
+use swimring::{Activation, Actor, Builder, Copies, Effect, MapOf, Method, Shard, Shards, StartError, Swimring, Tick};
+use swimring_membership::ordered::OrderedMap;
+use swimring_runtime::lock::Lock;
 use tokio::time::sleep;
 
 use super::history::{NEVER, Run, Task, mark};
@@ -34,11 +39,41 @@ pub(super) fn copies(count: u8) -> Copies {
     if count == 0 { Copies::None } else { Copies::Before(count) }
 }
 
+/// Starts the processes of all nodes. Clones are the same one.
+#[derive(Clone)]
+pub(super) struct Application {
+    stage: Stage,
+    work: Arc<[Work]>,
+    copies: Copies,
+    /// Of the last process of each node.
+    redis_ports: Arc<Lock<OrderedMap<usize, RedisPort>>>,
+}
+
+impl Application {
+    pub(super) fn new(stage: Stage, work: Vec<Work>, count_of_copies: u8) -> Self {
+        Self { stage, work: work.into(), copies: copies(count_of_copies), redis_ports: Arc::default() }
+    }
+
+    pub(super) async fn start(self, number: usize, builder: Builder) -> Result<Swimring, StartError> {
+        let recorder = Recorder { stage: self.stage.clone(), node: number };
+        let node = configure(builder, recorder, &self.work, self.copies).start().await?;
+        let port = RedisPort::open(&node);
+        self.redis_ports.lock().insert(number, port.clone());
+        let shutdown = ClientShutdown { disconnect: Box::pin(port.close()), ..ClientShutdown::default() };
+        self.stage.set_client_shutdown(number, shutdown);
+        Ok(node)
+    }
+
+    pub(super) fn redis_port(&self, node: usize) -> RedisPort {
+        self.redis_ports.lock()[&node].clone()
+    }
+}
+
 /// Records what one node runs.
 #[derive(Clone)]
-pub(super) struct Recorder {
-    pub(super) stage: Stage,
-    pub(super) node: usize,
+struct Recorder {
+    stage: Stage,
+    node: usize,
 }
 
 /// A run in the history. It ends when this is dropped, also by a crash.
@@ -69,7 +104,7 @@ fn append(value: &mut String, write: usize) -> String {
     found
 }
 
-pub(super) fn configure(builder: Builder, recorder: Recorder, work: &[Work], copies: Copies) -> Builder {
+fn configure(builder: Builder, recorder: Recorder, work: &[Work], copies: Copies) -> Builder {
     let inboxes = MapOf::<str, String>::new(MAP).copies(copies).guessing();
     let builder = work.iter().fold(builder, |builder, work| add_work(builder, recorder.clone(), work));
     builder

@@ -1,6 +1,7 @@
 //! The clients of an incident. They fill all keys, keep the nodes busy, and read all keys whenever the cluster has settled.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use swimring::Map;
@@ -10,12 +11,14 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::anomalies::SETTLED_AFTER;
-use super::application::{self, Recorder, TASKS, TICK, inbox_of};
-use super::client::{Answer, Request, StoredAccess, verbs};
+use super::application::{Application, TASKS, TICK, inbox_of};
+use super::client::{StoredAccess, verbs};
 use super::history::{Key, Nodes, Operation, Outcome, Process, Snapshot};
 use super::script::{Kind, Load, Script, Verb, Work};
 use super::settings::Settings;
 use super::stored::StoredValues;
+
+mod recording;
 
 const POLL_EVERY: Duration = Duration::from_millis(100);
 /// Between the first writes and the script, so that these are saved and shards run.
@@ -30,6 +33,8 @@ const COMMAND_EVERY: Duration = Duration::from_millis(500);
 /// Longer than a save, and the waits of a new owner.
 const TASKS_START_WITHIN: Duration = Duration::from_secs(12);
 const PROBES_AT_ONCE: usize = 100;
+/// The connections of more clients would fill a small store.
+const PROBES_AT_ONCE_IN_SMALL_STORES: usize = 8;
 /// Limits the probes that carry whole stored values.
 const PROBE_BYTES_AT_ONCE: usize = 1 << 20;
 
@@ -45,9 +50,10 @@ enum Purpose {
 #[derive(Clone)]
 struct Clients {
     stage: Stage,
+    application: Application,
     settings: Settings,
     /// For each key of the load, what they do with it. The first verb fills it.
-    verbs: Vec<&'static [Verb]>,
+    verbs: Arc<[&'static [Verb]]>,
     stored: StoredValues,
 }
 
@@ -93,14 +99,10 @@ impl Clients {
         let stored =
             script.stored.map(|stored| StoredValues::add(stored, &mut stage.history().keys)).unwrap_or_default();
 
-        let work = script.work.clone();
-        let recorded = stage.clone();
-        let copies = application::copies(settings.copies);
-        let app = move |node, builder| {
-            application::configure(builder, Recorder { stage: recorded.clone(), node }, &work, copies)
-        };
-        stage.start(script, app).await;
-        Self { stage, settings, verbs: all_verbs, stored }
+        let application = Application::new(stage.clone(), script.work.clone(), settings.copies);
+        let of_starts = application.clone();
+        stage.start(script, move |node, builder| of_starts.clone().start(node, builder)).await;
+        Self { stage, application, settings, verbs: all_verbs.into(), stored }
     }
 
     fn holds(&self, condition: impl Fn(&Snapshot) -> bool) -> bool {
@@ -136,9 +138,10 @@ impl Clients {
 
     /// Runs one verb on each of these keys.
     async fn probe(&self, probes: Vec<(usize, Verb)>, purpose: Purpose) {
+        let most = if self.settings.has_small_stores { PROBES_AT_ONCE_IN_SMALL_STORES } else { PROBES_AT_ONCE };
         let at_once = match purpose {
-            Purpose::BulkProbe => PROBES_AT_ONCE.min(PROBE_BYTES_AT_ONCE.div_ceil(self.stored.value_bytes)),
-            _ => PROBES_AT_ONCE,
+            Purpose::BulkProbe => most.min(PROBE_BYTES_AT_ONCE.div_ceil(self.stored.value_bytes)),
+            _ => most,
         };
         let mut random = self.stage.sim.random();
         for batch in probes.chunks(at_once) {
@@ -160,7 +163,7 @@ impl Clients {
         let waits = if node.is_some() { self.settings.deadline } else { Duration::ZERO };
         let operation = Operation::new(caller, Some(key), verb, now..now + waits);
         history.operations.push(Operation { outcome: Outcome::NotExecuted, is_probe, ..operation });
-        Some(self.stage.sim.spawn_on(node?, run_and_record(self.stage.clone(), self.settings, number, stored)))
+        Some(self.stage.sim.spawn_on(node?, self.clone().run_and_record(number, stored)))
     }
 
     async fn keep_busy(self, first_rate: u32) {
@@ -274,47 +277,5 @@ impl Clients {
         self.probe_stored(Verb::Read).await;
         self.audit().await;
         self.stage.observe();
-    }
-}
-
-/// `None` if the node was stalled until the client gave up.
-fn take_request(stage: &Stage, settings: Settings, number: usize, stored: Option<StoredAccess>) -> Option<Request> {
-    let Operation { node, key, verb, time, .. } = stage.history().operations[number].clone();
-    let Key { name, kind } = stage.history().keys[key?].clone();
-    let deadline = Instant::now() + time.end.checked_sub(stage.now())?;
-    stage.history().operations[number].outcome = Outcome::Unknown;
-    Some(Request {
-        node: stage.sim.node(node),
-        settings,
-        number,
-        key: name,
-        kind: kind.unwrap_or(Kind::Booking),
-        verb,
-        deadline,
-        stored,
-    })
-}
-
-async fn run_and_record(stage: Stage, settings: Settings, number: usize, stored: Option<StoredAccess>) {
-    let Some(request) = take_request(&stage, settings, number, stored) else { return };
-    let mut gap_reports = stage.gap_reports(&request.node, &request.key);
-    let answer = request.run().await;
-    gap_reports.extend(stage.gap_reports(&request.node, &request.key));
-    let now = stage.now();
-    let operation = &mut stage.history().operations[request.number];
-    operation.time.end = now;
-    // Under the majority rule, a gap explains a refusal, and no answer.
-    operation.is_in_gap = gap_reports.contains(&true) && (!settings.has_majority_rule || answer.is_err());
-    operation.outcome = Outcome::Done;
-    match answer {
-        // In a gap, a deletion counts even if it finds nothing.
-        Ok(_) if request.verb == Verb::Delete && operation.is_in_gap && !gap_reports.contains(&false) => {}
-        Ok(Answer::Replaced) => {}
-        Ok(Answer::Found(found)) => operation.found = Some(found),
-        Ok(Answer::Unchanged(found)) => {
-            operation.verb = Verb::Read;
-            operation.found = Some(found);
-        }
-        Err(failure) => operation.outcome = failure,
     }
 }

@@ -73,6 +73,10 @@ pub struct Operation {
     pub verb: Verb,
     pub time: Period,
     pub outcome: Outcome,
+    /// If its Redis client has given up or lost its connection: until when its node worked on it. A refusal that has
+    /// arrived by then counts as its outcome.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unanswered_until: Option<Duration>,
     /// The value that it has read or built on, if its caller was told.
     pub found: Option<Found>,
     /// Whether a node reported that the key was in a gap.
@@ -334,6 +338,7 @@ impl History {
             (Outcome::MayBeMissing, _) => "refused in a gap".into(),
             (Outcome::Full, _) => "refused by a full store".into(),
             (Outcome::NotExecuted, _) => "not executed".into(),
+            (Outcome::Unknown, _) if operation.unanswered_until.is_some() => "no answer, may have run".into(),
             (Outcome::Unknown, _) => "may have run".into(),
         };
         let began = operation.time.start.as_secs_f64();
@@ -351,6 +356,7 @@ impl Operation {
             verb,
             time,
             outcome: Outcome::Unknown,
+            unanswered_until: None,
             found: None,
             is_in_gap: false,
             is_probe: false,
@@ -362,6 +368,11 @@ impl Operation {
 
     pub fn is_done(&self) -> bool {
         self.outcome == Outcome::Done
+    }
+
+    /// When it may have taken effect. A node continues with a command whose client has gone.
+    pub fn time_in_flight(&self) -> Period {
+        self.time.start..self.time.end.max(self.unanswered_until.unwrap_or_default())
     }
 
     pub fn may_have_written(&self) -> bool {

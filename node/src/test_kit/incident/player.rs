@@ -15,8 +15,8 @@ use self::metering::Metering;
 use super::history::{History, NEVER, Nodes, PlayedStep, Process};
 use super::script::{Action, Load, Repeat, Script, Start, Step, Who};
 use crate::test_kit::Sim;
-use crate::test_kit::world::App;
-use crate::{Builder, Swimring};
+use crate::test_kit::world::{App, ClientShutdown};
+use crate::{Builder, StartError, Swimring};
 
 mod actions;
 mod files;
@@ -58,17 +58,21 @@ struct Player<'a> {
 
 impl Stage {
     /// Starts the nodes of a script with its options, and waits until they are settled.
-    pub async fn start(
-        &self,
-        script: &Script,
-        app: impl Fn(usize, Builder) -> Builder + Clone + Send + Sync + 'static,
-    ) {
+    pub async fn start<F>(&self, script: &Script, app: impl Fn(usize, Builder) -> F + Clone + Send + Sync + 'static)
+    where
+        F: Future<Output = Result<Swimring, StartError>> + Send + 'static,
+    {
         self.sim.shared().lock().first = script.first();
         let app_of = |node| -> App {
             let app = app.clone();
-            std::sync::Arc::new(move |builder| Box::pin(app(node, builder).start()))
+            std::sync::Arc::new(move |builder| Box::pin(app(node, builder)))
         };
         self.start_apps(script, app_of).await;
+    }
+
+    /// Call it when a process starts.
+    pub fn set_client_shutdown(&self, node: usize, clients: ClientShutdown) {
+        self.sim.shared().lock().slots[node].client_shutdown = clients;
     }
 
     pub(in crate::test_kit) async fn start_apps(

@@ -14,7 +14,7 @@ fn an_upgrade_and_a_rollback_change_the_formats_that_members_see() {
             let view = stage.sim.node(1).view();
             view.member(stage.sim.node(node).id()).unwrap().record.formats() == Formats::OWN
         };
-        stage.start(&script, |_, builder| builder).await;
+        stage.start(&script, |_, builder| builder.start()).await;
         assert_eq!([0, 1, 2].map(is_current), [false, false, true]);
         stage.play(&script).await;
         assert_eq!([0, 1, 2].map(is_current), [true, false, false]);
