@@ -49,7 +49,11 @@ impl Formats {
     pub const PATCHES: Self = Self(32_768);
 
     /// All formats that this release understands.
-    pub const OWN: Self = Self(
+    pub const OWN: Self = Self::OF_0_1_6;
+
+    /// What earlier releases understand. A simulated node can hide the rest.
+    #[doc(hidden)]
+    pub const OF_0_1_4: Self = Self(
         Self::RELAYED_PACKETS.0
             | Self::LONG_STREAMS.0
             | Self::ENTITIES.0
@@ -60,20 +64,16 @@ impl Formats {
             | Self::EJECTION.0
             | Self::EPOCHS.0
             | Self::HIGH_FENCES.0
-            | Self::JOBS.0
-            | Self::LINEAGE.0
-            | Self::TRANSFERS.0
-            | Self::QUICK_REMOVAL.0
-            | Self::QUEUES.0
-            | Self::PATCHES.0,
+            | Self::JOBS.0,
     );
+    #[doc(hidden)]
+    pub const OF_0_1_5: Self =
+        Self(Self::OF_0_1_4.0 | Self::LINEAGE.0 | Self::TRANSFERS.0 | Self::QUICK_REMOVAL.0 | Self::QUEUES.0);
+    #[doc(hidden)]
+    pub const OF_0_1_6: Self = Self(Self::OF_0_1_5.0 | Self::PATCHES.0);
 
-    /// Those that 0.1.4 lacks. A simulated node can hide them.
-    const NEWEST: Self =
-        Self(Self::LINEAGE.0 | Self::TRANSFERS.0 | Self::QUICK_REMOVAL.0 | Self::QUEUES.0 | Self::PATCHES.0);
-
-    pub(crate) const fn without_newest(self) -> Self {
-        Self(self.0 & !Self::NEWEST.0)
+    pub(crate) const fn intersection(self, others: Self) -> Self {
+        Self(self.0 & others.0)
     }
 
     /// Whether all formats in `others` are among these.
@@ -87,7 +87,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_new_format_is_among_those_that_a_simulated_node_can_hide() {
-        assert_eq!(Formats::NEWEST.0.ilog2(), Formats::OWN.0.ilog2());
+    fn the_formats_of_a_release_never_change() {
+        let released = [Formats::OF_0_1_4, Formats::OF_0_1_5, Formats::OF_0_1_6];
+        assert_eq!(released, [0x07ff, 0x7fff, 0xffff].map(Formats));
+        assert!(Formats::OWN.contains(Formats::OF_0_1_6));
     }
 }

@@ -153,9 +153,15 @@ impl Membership {
 
     /// Makes this node look like one of an earlier release, to simulate an upgrade. Call it before the node joins.
     #[doc(hidden)]
-    pub fn hide_newest_formats(&mut self, now: Instant) {
-        self.me.appended.formats = self.me.appended.formats.without_newest();
+    pub fn limit_formats(&mut self, now: Instant, of_release: crate::Formats) {
+        self.me.appended.formats = self.me.appended.formats.intersection(of_release);
         self.restate(now);
+    }
+
+    /// Makes this node look like one of 0.1.4.
+    #[doc(hidden)]
+    pub fn hide_newest_formats(&mut self, now: Instant) {
+        self.limit_formats(now, crate::Formats::OF_0_1_4);
     }
 
     /// Publishes new addresses at which other members reach this node.

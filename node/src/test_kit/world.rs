@@ -294,7 +294,7 @@ impl World {
             builder.host.zone = machine.zone;
             release = release.or(Some(machine.release));
         }
-        builder.host.hides_newest_formats = release == Some(Release::Older);
+        builder.host.released_formats = release.and_then(Release::formats);
         if state.uses_discovery {
             let shared = Arc::downgrade(&self.shared);
             return builder.discover(move || list_seeds(shared.clone()));

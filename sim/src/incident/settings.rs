@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use swimring::{Eviction, Preset};
 
-use super::script::{Kind, Machine, Options, Script};
+use super::script::{Kind, Machine, Options, Release, Script};
 
 /// Suspicions last longer in a larger cluster.
 const SMALL_CLUSTER_MAX: usize = 31;
@@ -27,7 +27,7 @@ pub(crate) struct Settings {
     pub(super) deadline: Duration,
     /// How long after a change of the faults calls may fail.
     pub(super) detection: Duration,
-    /// Whether a single crash has to be over much sooner: in a small cluster of the current release in a LAN, whose
+    /// Whether a single crash has to be over much sooner: in a small cluster of 0.1.5 or later in a LAN, whose
     /// links and disks are not limited.
     pub(super) has_quick_failover: bool,
     /// How long a node that hears nobody may wait before it continues alone.
@@ -88,7 +88,7 @@ impl Settings {
             has_quick_failover: options.preset != Preset::Wan
                 && script.nodes.len() <= SMALL_CLUSTER_MAX
                 && !script.has_sizes()
-                && !script.has_older_nodes(),
+                && script.oldest_release() > Release::Of014,
             isolation,
             rebalancing: transfer_time(script) * (1 + u32::from(options.copies)),
             has_slow_links: script.bandwidth.link.is_some_and(|bytes_per_s| bytes_per_s < LINK_BYTES_PER_S_MIN),

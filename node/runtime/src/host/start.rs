@@ -83,8 +83,8 @@ pub struct HostSettings {
     pub has_actors: bool,
     pub expected: usize,
     pub fence_above: u64,
-    /// Only for simulated upgrades.
-    pub hides_newest_formats: bool,
+    /// Only for simulated upgrades: the node hides all other formats.
+    pub released_formats: Option<swimring_membership::Formats>,
 }
 
 /// A node that has its identity, its sockets and its state directory, and does not run yet.
@@ -147,7 +147,7 @@ impl HostSettings {
             has_actors: false,
             expected: 1,
             fence_above: 0,
-            hides_newest_formats: false,
+            released_formats: None,
         }
     }
 
@@ -395,8 +395,8 @@ impl Prepared {
         let start = Start { cluster, profile, boot: state.boot(), process_id, seed };
         let mut control = Control::new(clock.now(), config, PeersConfig::default(), start, fingerprint)?;
         control.command(clock.now(), |membership| membership.update_offers(clock.now(), |own| *own = offers));
-        if settings.hides_newest_formats {
-            control.command(clock.now(), |membership| membership.hide_newest_formats(clock.now()));
+        if let Some(formats) = settings.released_formats {
+            control.command(clock.now(), |membership| membership.limit_formats(clock.now(), formats));
         }
         state.remind(clock.now(), &mut control);
         control.command(clock.now(), |membership| {

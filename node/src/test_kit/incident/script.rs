@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use swimring_membership::Formats;
 
 pub use self::options::{Options, Overrides};
 pub use self::parse::ScriptError;
@@ -23,8 +24,8 @@ pub const CERTAIN: u32 = 1_000_000;
 /// An enum whose variants are words of the plan language.
 macro_rules! keywords {
     ($(#[$meta:meta])* $name:ident { $($(#[$doc:meta])* $variant:ident = $word:literal,)+ }) => {
-        $(#[$meta])*
         #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+        $(#[$meta])*
         pub enum $name {
             $($(#[$doc])* #[serde(rename = $word)] $variant,)+
         }
@@ -78,13 +79,34 @@ pub struct Machine {
     pub overrides: Overrides,
 }
 
-/// Which formats a process publishes. All processes run the same code.
-#[derive(Copy, Clone, PartialEq, Eq, Debug, Default)]
-pub enum Release {
-    #[default]
-    Current,
-    /// It hides the newest formats, so that all nodes use their fallbacks for an earlier release.
-    Older,
+keywords! {
+    /// Which formats a process publishes. All processes run the same code, and use their fallbacks for an earlier release.
+    #[derive(Default)]
+    Release {
+        /// Plans also call it `older`.
+        Of014 = "0.1.4",
+        Of015 = "0.1.5",
+        Of016 = "0.1.6",
+        #[default]
+        Current = "current",
+    }
+}
+
+impl Release {
+    /// `None`: it hides none.
+    pub fn formats(self) -> Option<Formats> {
+        match self {
+            Self::Of014 => Some(Formats::OF_0_1_4),
+            Self::Of015 => Some(Formats::OF_0_1_5),
+            Self::Of016 => Some(Formats::OF_0_1_6),
+            Self::Current => None,
+        }
+    }
+
+    /// What `rollback` installs on a node that has begun with this release.
+    pub fn after_rollback(self) -> Self {
+        if self == Self::Current { Self::Of014 } else { self }
+    }
 }
 
 /// The keys of the workload, and its first rate.
@@ -278,7 +300,7 @@ keywords! {
         Cordon = "cordon",
         /// A deploy of [`Release::Current`].
         Upgrade = "upgrade",
-        /// A deploy of [`Release::Older`].
+        /// A deploy of [`Release::after_rollback`].
         Rollback = "rollback",
     }
 }
@@ -348,9 +370,13 @@ impl Script {
         self.options.with(&machine.overrides)
     }
 
-    pub fn has_older_nodes(&self) -> bool {
+    /// The earliest release that a node may run.
+    pub fn oldest_release(&self) -> Release {
         let is_rollback = |step: &Step| matches!(step.action, Action::Process(ProcessAction::Rollback, _));
-        self.nodes.iter().any(|machine| machine.release == Release::Older) || self.steps.iter().any(is_rollback)
+        let has_rollback = self.steps.iter().any(is_rollback);
+        let oldest_of =
+            |machine: &Machine| if has_rollback { machine.release.after_rollback() } else { machine.release };
+        self.nodes.iter().map(oldest_of).min().unwrap_or_default()
     }
 
     pub fn has_stuck_runtimes(&self) -> bool {

@@ -7,17 +7,18 @@ use super::*;
 #[test]
 fn an_upgrade_and_a_rollback_change_the_formats_that_members_see() {
     let ending = run_quietly(0, async |sim| {
-        let plan = "plan 2 ; nodes 2 older ; nodes 1 ; at 0s upgrade n1 ; then rollback n3 ; then settle";
+        let plan = "plan 2 ; nodes 1 release=0.1.5 ; nodes 1 older ; nodes 1
+                    at 0s upgrade nodes(n1 n2) ; then settle ; then rollback nodes(n1 n3) ; then settle";
         let script = Script::parse(plan).unwrap();
         let stage = Stage { sim };
-        let is_current = |node| {
+        let formats_of = |node| {
             let view = stage.sim.node(1).view();
-            view.member(stage.sim.node(node).id()).unwrap().record.formats() == Formats::OWN
+            view.member(stage.sim.node(node).id()).unwrap().record.formats()
         };
         stage.start(&script, |_, builder| builder.start()).await;
-        assert_eq!([0, 1, 2].map(is_current), [false, false, true]);
+        assert_eq!([0, 1, 2].map(formats_of), [Formats::OF_0_1_5, Formats::OF_0_1_4, Formats::OWN]);
         stage.play(&script).await;
-        assert_eq!([0, 1, 2].map(is_current), [true, false, false]);
+        assert_eq!([0, 1, 2].map(formats_of), [Formats::OF_0_1_5, Formats::OWN, Formats::OF_0_1_4]);
     });
     assert_eq!(ending.panic, None);
 }

@@ -52,13 +52,15 @@ impl Player<'_> {
 
     /// A node that is down, or crashes before its turn, starts as the new release too.
     fn install(&self, action: ProcessAction, nodes: &Nodes) {
-        let release = match action {
-            ProcessAction::Upgrade => Release::Current,
-            ProcessAction::Rollback => Release::Older,
-            _ => return,
-        };
+        let mut state = self.sim.shared().lock();
         for node in nodes {
-            self.sim.shared().lock().slots[*node].installed = Some(release);
+            let machine = state.started_for.as_ref().and_then(|script| script.nodes.get(*node));
+            let first = machine.map_or(Release::Current, |machine| machine.release);
+            state.slots[*node].installed = match action {
+                ProcessAction::Upgrade => Some(Release::Current),
+                ProcessAction::Rollback => Some(first.after_rollback()),
+                _ => return,
+            };
         }
     }
 

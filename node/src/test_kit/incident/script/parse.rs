@@ -128,7 +128,7 @@ impl Script {
     }
 
     fn add_nodes(&mut self, words: &[&str]) -> Parsed<()> {
-        let usage = "write `nodes N [zone=NAME] [older] [spare] [FLAGS]`";
+        let usage = "write `nodes N [zone=NAME] [release=VERSION] [older] [spare] [FLAGS]`";
         let (count, settings) = words.split_first().ok_or(usage)?;
         let count = within("the number of nodes", count, 1..=NODES_MAX)?;
         if self.nodes.len() + count > NODES_MAX {
@@ -136,14 +136,18 @@ impl Script {
         }
         let first_flag = settings.iter().position(|word| word.starts_with("--")).unwrap_or(settings.len());
         let (settings, flags) = settings.split_at(first_flag);
-        if flags.iter().any(|word| ["older", "spare"].contains(word) || word.starts_with("zone=")) {
+        if flags
+            .iter()
+            .any(|word| ["older", "spare"].contains(word) || word.starts_with("zone=") || word.starts_with("release="))
+        {
             return Err(format!("{usage}, in this order"));
         }
         let mut machine = Machine { overrides: Overrides::parse(flags)?, ..Machine::default() };
         for word in settings {
             match word.split_once('=') {
                 Some(("zone", zone)) => machine.zone = Some(name(zone)?),
-                None if *word == "older" => machine.release = Release::Older,
+                Some(("release", release)) => machine.release = release.parse()?,
+                None if *word == "older" => machine.release = Release::Of014,
                 None if *word == "spare" => machine.is_spare = true,
                 _ => return Err(usage.into()),
             }

@@ -14,8 +14,10 @@ impl Display for Script {
             if let Some(zone) = &equal[0].zone {
                 write!(f, " zone={zone}")?;
             }
-            if equal[0].release == Release::Older {
-                write!(f, " older")?;
+            match equal[0].release {
+                Release::Current => {}
+                Release::Of014 => write!(f, " older")?,
+                release => write!(f, " release={}", release.word())?,
             }
             writeln!(f, "{}{}", if equal[0].is_spare { " spare" } else { "" }, equal[0].overrides)?;
         }

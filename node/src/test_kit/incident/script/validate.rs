@@ -6,7 +6,7 @@ use std::time::Duration;
 use swimring_runtime::options::table::NodeOptions;
 
 use super::words::Parsed;
-use super::{Action, Command, DiskAction, Link, ProcessAction, Script, Start, Step, Who, Work};
+use super::{Action, Command, DiskAction, Link, ProcessAction, Release, Script, Start, Step, Who, Work};
 
 const LENGTH_MAX: Duration = Duration::from_secs(12 * 3_600);
 /// The history is in memory. A value lists its writes, so a key takes the square of its operations.
@@ -122,7 +122,10 @@ impl Script {
         let are_durable = obey_majority && self.options_of_nodes().all(|options| options.save_sync);
         let has_jobs = self.data.kinds.contains(&super::Kind::Job);
         require(are_durable || !has_jobs, "`kinds=jobs` needs `options --majority --save-sync`")?;
-        require(!has_queues || !self.has_older_nodes(), "older nodes have no queues: choose other `kinds`")
+        require(
+            !has_queues || self.oldest_release() > Release::Of014,
+            "nodes of 0.1.4 have no queues: choose other `kinds`",
+        )
     }
 
     fn options_of_nodes(&self) -> impl Iterator<Item = NodeOptions> {
