@@ -5,7 +5,7 @@
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
@@ -27,25 +27,58 @@ pub(super) struct Clock {
     begun: Instant,
     /// The time of the simulation when the process began.
     offset: Duration,
-    /// Up to when the process was paused, in milliseconds of the simulation. tokio's clock only catches up in its next step, and the
+    /// Up to when the process was paused, in milliseconds of this clock. tokio's clock only catches up in its next step, and the
     /// test may call the node before that.
     paused_until: Arc<AtomicU64>,
+    /// How far it has drifted ahead of the simulation's time, in nanoseconds.
+    lead_ns: Arc<AtomicI64>,
 }
 
 impl Clock {
     /// The clock of a paused runtime that begins at `now`.
     pub(super) fn new(runtime: &Runtime, now: Duration) -> Self {
         let begun = runtime.block_on(async { Instant::now() });
-        Self { runtime: runtime.handle().clone(), begun, offset: now, paused_until: Arc::default() }
+        Self {
+            runtime: runtime.handle().clone(),
+            begun,
+            offset: now,
+            paused_until: Arc::default(),
+            lead_ns: Arc::default(),
+        }
     }
 
-    /// The time since the simulation began.
+    /// Lets the clock gain so many millionths of a step of the simulation, or lose them.
+    pub(super) fn drift(&self, step: Duration, ppm: i32) {
+        self.lead_ns.fetch_add(step.as_millis() as i64 * i64::from(ppm), Ordering::Relaxed);
+    }
+
+    /// In whole ticks of tokio's timers.
+    fn lead_ms(&self) -> i64 {
+        self.lead_ns.load(Ordering::Relaxed) / 1_000_000
+    }
+
+    /// What this clock shows at a time of the simulation.
+    pub(super) fn reading_at(&self, time: Duration) -> Duration {
+        shifted(time, self.lead_ms())
+    }
+
+    /// The time of the simulation, which packets follow.
+    pub(super) fn true_time(&self) -> Duration {
+        shifted(self.now(), -self.lead_ms())
+    }
+
+    /// The time since the simulation began, by this clock.
     pub(super) fn now(&self) -> Duration {
         // The node may be asked by the test, which has another runtime.
         let _within = self.runtime.enter();
         let paused_until = Duration::from_millis(self.paused_until.load(Ordering::Relaxed));
         paused_until.max(self.offset + self.begun.elapsed())
     }
+}
+
+pub(super) fn shifted(time: Duration, by_ms: i64) -> Duration {
+    let by = Duration::from_millis(by_ms.unsigned_abs());
+    if by_ms < 0 { time.saturating_sub(by) } else { time + by }
 }
 
 /// A simulated process.
@@ -69,7 +102,7 @@ impl Host {
         self.runtime.handle()
     }
 
-    /// Runs all tasks until the time `until` of the simulation.
+    /// Runs all tasks until its clock shows `until`.
     pub(super) fn step(&self, until: Duration) {
         let until = self.clock.begun + (until - self.clock.offset);
         // After a pause of the process, its clock has advanced, so all timers are late at once.

@@ -272,7 +272,7 @@ impl Network {
     }
 
     fn send(&self, socket: &SimulatedSocket, to: SocketAddr, bytes: &[u8]) {
-        let now = socket.clock.now();
+        let now = socket.clock.true_time();
         let from = socket.address;
         let mut state = self.0.lock();
         let state = &mut *state;

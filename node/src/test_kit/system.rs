@@ -15,7 +15,7 @@ use swimring_runtime::transport::system::{Resolving, SaveDirectory, Socket, Stat
 use tokio::runtime::Handle;
 
 use super::disk::Disk;
-use super::host::Clock;
+use super::host::{Clock, shifted};
 use super::network::{Network, address_of};
 
 /// What a node's clock shows when the simulation begins. It is never zero in production either.
@@ -56,10 +56,7 @@ impl System for SimulatedSystem {
     }
 
     fn time_of_day(&self) -> Duration {
-        let right = DAY_BEGINS_AT + self.clock.now();
-        let ahead = self.ahead_ms.load(Ordering::Relaxed);
-        let by = Duration::from_millis(ahead.unsigned_abs());
-        if ahead < 0 { right.saturating_sub(by) } else { right + by }
+        shifted(DAY_BEGINS_AT + self.clock.now(), self.ahead_ms.load(Ordering::Relaxed))
     }
 
     fn random(&self, bytes: &mut [u8]) {

@@ -65,6 +65,8 @@ pub(super) struct Slot {
     pub(super) app: App,
     pub(super) disk: Disk,
     pub(super) ahead_ms: Arc<AtomicI64>,
+    /// By how many millionths its clocks run too fast.
+    pub(super) drift_ppm: i32,
     pub(super) is_paused: bool,
     pub(super) is_leaving: bool,
     /// Whether only its gossip runs.
@@ -84,6 +86,7 @@ impl Slot {
             app,
             disk: Disk::default(),
             ahead_ms: Arc::default(),
+            drift_ppm: 0,
             is_paused: false,
             is_leaving: false,
             is_stuck: false,
@@ -190,6 +193,7 @@ struct Runtimes {
 
 impl Runtimes {
     fn step(&self, until: Duration, is_paused: bool, is_stuck: bool) {
+        let until = self.application.clock().reading_at(until);
         if is_paused || is_stuck {
             self.application.skip(until)
         } else {
@@ -239,7 +243,8 @@ impl World {
             let first = self.shared.lock().first;
             for (number, node) in self.nodes.iter().enumerate() {
                 let Some(node) = node else { continue };
-                let Slot { is_paused, is_stuck, .. } = self.shared.lock().slots[number];
+                let Slot { is_paused, is_stuck, drift_ppm, .. } = self.shared.lock().slots[number];
+                node.application.clock().drift(until - now, drift_ppm);
                 node.step(until, is_paused, is_stuck);
                 self.fail_after_panic(format_args!("n{}", first + number));
             }

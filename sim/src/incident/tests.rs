@@ -4,6 +4,7 @@ use super::findings::Rule;
 use super::impact::{Cost, Impact};
 use super::*;
 
+mod drift;
 mod ejection;
 mod founding;
 mod sizes;

@@ -275,6 +275,11 @@ pub enum Action {
         who: Who,
         ahead_ms: i64,
     },
+    /// All clocks of these machines run too fast by so many millionths, or too slow.
+    Drift {
+        who: Who,
+        ppm: i32,
+    },
     Run(Command, Who),
     Load(Load),
     /// Ends the faults that have no duration.
@@ -379,6 +384,12 @@ impl Script {
         self.nodes.iter().map(oldest_of).min().unwrap_or_default()
     }
 
+    /// By how many millionths a clock drifts at most.
+    pub fn drift_ppm_max(&self) -> u32 {
+        let drift_of = |step: &Step| if let Action::Drift { ppm, .. } = step.action { ppm.unsigned_abs() } else { 0 };
+        self.steps.iter().map(drift_of).max().unwrap_or(0)
+    }
+
     pub fn has_stuck_runtimes(&self) -> bool {
         self.steps.iter().any(|step| matches!(step.action, Action::Process(ProcessAction::Stuck, _)))
     }
@@ -452,7 +463,10 @@ impl Action {
     pub fn may_last(&self) -> bool {
         use ProcessAction::{Cordon, Crash, Kill, Leave, PowerCut};
         self.is_healed()
-            || matches!(self, Self::Process(Crash | Kill | PowerCut | Leave | Cordon, _) | Self::Clock { .. })
+            || matches!(
+                self,
+                Self::Process(Crash | Kill | PowerCut | Leave | Cordon, _) | Self::Clock { .. } | Self::Drift { .. }
+            )
     }
 
     /// Whether callers may notice it.
@@ -472,7 +486,7 @@ impl Action {
         match self {
             Self::Link(link) => vec![&mut link.from, &mut link.to],
             Self::Process(_, who) | Self::Disk(_, who) | Self::Clock { who, .. } | Self::Run(_, who) => vec![who],
-            Self::SlowDisk { who, .. } => vec![who],
+            Self::SlowDisk { who, .. } | Self::Drift { who, .. } => vec![who],
             Self::Load(load) => vec![&mut load.writers],
             Self::Heal | Self::Settle => Vec::new(),
         }

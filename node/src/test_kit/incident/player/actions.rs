@@ -33,6 +33,7 @@ impl Player<'_> {
             }
             Action::SlowDisk { who, sync_time } => self.slow_disks(self.select(who, random), *sync_time),
             Action::Clock { who, ahead_ms } => self.set_clocks(self.select(who, random), *ahead_ms),
+            Action::Drift { who, ppm } => self.set_drift(self.select(who, random), *ppm),
             Action::Run(command, who) => self.run(*command, self.select(who, random)).await,
             Action::Load(load) => {
                 let writers = self.select(&load.writers, random);
@@ -64,6 +65,7 @@ impl Player<'_> {
             }
             Action::SlowDisk { .. } => _ = self.slow_disks(nodes, Duration::ZERO),
             Action::Clock { .. } => _ = self.set_clocks(nodes, 0),
+            Action::Drift { .. } => _ = self.set_drift(nodes, 0),
             other => unreachable!("`{other}` takes no time"),
         }
         has_hit
@@ -91,6 +93,14 @@ impl Player<'_> {
     fn set_clocks(&self, nodes: Nodes, ahead_ms: i64) -> Nodes {
         for node in &nodes {
             self.sim.set_clock_ahead(*node, ahead_ms);
+        }
+        nodes
+    }
+
+    fn set_drift(&self, nodes: Nodes, ppm: i32) -> Nodes {
+        for node in &nodes {
+            self.sim.note(format!("the clocks of n{node} drift by {ppm} ppm"));
+            self.sim.shared().lock().slots[*node].drift_ppm = ppm;
         }
         nodes
     }

@@ -18,6 +18,7 @@ const RATES: RangeInclusive<u32> = 0..=10_000;
 const SECOND: Duration = Duration::from_secs(1);
 const TASKS_SAVE_IN: Duration = Duration::from_millis(200);
 const SAVE_MAX: Duration = Duration::from_secs(5);
+const DRIFT_PPM_MAX: u32 = 500_000;
 const STATEMENTS: [&str; 14] = [
     "nodes",
     "options",
@@ -45,7 +46,7 @@ const USAGES: [(&str, &str); 11] = [
         "link [loss=P%] [latency=T] [dup=P%] [mtu=N] [port=calls|gossip] [of WHO | between WHO WHO | from WHO to WHO]",
     ),
     ("disk", "disk WHO FAULT|slow=T"),
-    ("clock", "clock WHO ahead=T|behind=T"),
+    ("clock", "clock WHO ahead=T|behind=T|drift=P%"),
     ("run", "run COMMAND at WHO"),
     ("load", "load rate=N [ops=read,update,put,delete] [writers=WHO] [churn=N]"),
     ("heal", "heal"),
@@ -310,6 +311,7 @@ fn action(words: &[&str]) -> Parsed<Action> {
         (["disk", of, action], _) => Action::Disk(action.parse()?, who(of)?),
         (["clock", of, _], Some(("ahead", by))) => Action::Clock { who: who(of)?, ahead_ms: milliseconds(by)? },
         (["clock", of, _], Some(("behind", by))) => Action::Clock { who: who(of)?, ahead_ms: -milliseconds(by)? },
+        (["clock", of, _], Some(("drift", by))) => Action::Drift { who: who(of)?, ppm: drift(by)? },
         (["run", command @ .., "at", at], _) => Action::Run(command.join(" ").parse()?, who(at)?),
         (["load", rest @ ..], _) => Action::Load(load(rest)?),
         (["heal"], _) => Action::Heal,
@@ -317,6 +319,14 @@ fn action(words: &[&str]) -> Parsed<Action> {
         ([_, of], _) => Action::Process(first.parse().map_err(|_| usage(first))?, who(of)?),
         _ => return Err(usage(first)),
     })
+}
+
+/// In percent, or in `ppm` as in version 1.
+fn drift(text: &str) -> Parsed<i32> {
+    let size = text.strip_prefix(['-', '+']).unwrap_or(text);
+    let ppm = size.strip_suffix("ppm").map_or_else(|| percent(size), number).ok().filter(|ppm| *ppm <= DRIFT_PPM_MAX);
+    let ppm = ppm.ok_or_else(|| format!("{text:?} is no drift: write up to 50% either way, such as -5% or 200ppm"))?;
+    Ok(if text.starts_with('-') { -(ppm as i32) } else { ppm as i32 })
 }
 
 fn sync_time(text: &str) -> Parsed<Duration> {

@@ -97,6 +97,7 @@ impl Display for Action {
                 let direction = if *ahead_ms < 0 { "behind" } else { "ahead" };
                 write!(f, "clock {who} {direction}={}", time(Duration::from_millis(ahead_ms.unsigned_abs())))
             }
+            Self::Drift { who, ppm } => write!(f, "clock {who} drift={}%", f64::from(*ppm) / 10_000.0),
             Self::Run(command, who) => write!(f, "run {} at {who}", command.word()),
             Self::Load(load) => load.fmt(f),
             Self::Heal => write!(f, "heal"),
