@@ -57,6 +57,7 @@ pub(super) fn verbs(kind: Kind, is_overwritten: bool) -> &'static [Verb] {
     match kind {
         Kind::Lock => &[Read, Update, Update],
         Kind::Session => &[Put, Put, Read, Read, Delete],
+        Kind::Page => &[Put, Put, Put, Read, Read, Read, Delete],
         Kind::Register if is_overwritten => &[Put, Put, Update, Read, Read, Delete],
         Kind::Booking | Kind::List if is_overwritten => &[Update, Read, Read, Read, Delete],
         _ => &[Update, Update, Read],
@@ -85,6 +86,7 @@ impl Request {
             Kind::List => self.on_list().await,
             Kind::Queue => self.on_queue().await,
             Kind::Job => self.on_jobs().await,
+            Kind::Page => self.on_page().await,
             Kind::Lock => self.on_lock().await,
             Kind::Counter => self.on_counter().await,
             Kind::Transfer => self.on_accounts().await,

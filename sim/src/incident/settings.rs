@@ -118,10 +118,10 @@ fn waits_of(preset: Preset) -> (Duration, Duration) {
     seconds.map(Duration::from_secs).into()
 }
 
-/// After what time the values of a kind expire. Sessions outlive all plans, and locks expire during most outages.
+/// After what time the values of a kind expire. Sessions and pages outlive all plans, and locks expire during most outages.
 pub(super) fn lifetime(kind: Kind) -> Option<Duration> {
     match kind {
-        Kind::Session => Some(Duration::from_secs(13 * 3_600)),
+        Kind::Session | Kind::Page => Some(Duration::from_secs(13 * 3_600)),
         Kind::Lock => Some(Duration::from_secs(20)),
         _ => None,
     }

@@ -142,15 +142,17 @@ keywords! {
         Order = "orders",
         /// Two Redis lists with one tag. Clients push jobs to one, and blocked workers move them to the other.
         Queue = "queues",
-        /// A Redis list of jobs. A transaction pushes a job, and stores its data at another key hash.
+        /// A Redis list of jobs. A transaction or a pipeline pushes a job, and stores its data at another key hash.
         Job = "jobs",
+        /// A Redis string that expires after 13 hours. Each write gives it another length, as in a cache.
+        Page = "pages",
     }
 }
 
 impl Kind {
-    /// What `all` stands for in a plan. Queues and jobs need the majority rule.
+    /// What `all` stands for in a plan. Queues and jobs need the majority rule, and pages came after its release.
     pub fn of_every_mode() -> Vec<Self> {
-        Self::ALL.iter().copied().filter(|kind| !matches!(kind, Self::Queue | Self::Job)).collect()
+        Self::ALL.iter().copied().filter(|kind| !matches!(kind, Self::Queue | Self::Job | Self::Page)).collect()
     }
 }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use swimring::proto::redis::reply::Reply;
 use swimring::test_kit::incident::redis::Connection;
+use swimring_membership::Rng;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::{Answer, Request, StoredAccess, deleted, writes};
@@ -14,6 +15,8 @@ use crate::incident::history::{Found, Outcome, mark, marks_in};
 use crate::incident::script::{Stored, Verb};
 use crate::incident::settings::lifetime;
 use crate::incident::stored::content;
+
+const PAGE_BYTES: [usize; 6] = [64, 512, 2 << 10, 4 << 10, 8 << 10, 12 << 10];
 
 /// What a reply says: its strings one after the other, or why the command has failed.
 type Said = Result<String, Outcome>;
@@ -27,6 +30,18 @@ impl Request {
             Verb::Put | Verb::Update => {
                 let value = content(self.number, access.value_bytes);
                 self.command(&["SET", &self.key, &value]).await.map(|_| Answer::Replaced)
+            }
+        }
+    }
+
+    pub(super) async fn on_page(&self) -> Result<Answer, Outcome> {
+        match self.verb {
+            Verb::Read => self.read_beginning().await,
+            Verb::Delete => self.delete().await,
+            Verb::Put | Verb::Update => {
+                let bytes = PAGE_BYTES[Rng::new(self.number as u64).index(PAGE_BYTES.len())];
+                let page = content(self.number, bytes);
+                self.command(&["SET", &self.key, &page, "PX", &self.lifetime_ms()]).await.map(|_| Answer::Replaced)
             }
         }
     }
