@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
+use futures_util::FutureExt;
+use futures_util::future::join_all;
 use swimring::test_kit::incident::ClientShutdown;
 use swimring::test_kit::incident::player::Stage;
 use swimring::test_kit::incident::redis::RedisPort;
@@ -11,8 +13,11 @@ use swimring_membership::ordered::OrderedMap;
 use swimring_runtime::lock::Lock;
 use tokio::time::sleep;
 
+use self::routed::Entrance;
 use super::history::{NEVER, Run, Task, mark};
 use super::script::Work;
+
+mod routed;
 
 /// Small rings are cheap to build, and still give each node several arcs.
 const ARCS_LOG2: u32 = 10;
@@ -56,10 +61,20 @@ impl Application {
 
     pub(super) async fn start(self, number: usize, builder: Builder) -> Result<Swimring, StartError> {
         let recorder = Recorder { stage: self.stage.clone(), node: number };
-        let node = configure(builder, recorder, &self.work, self.copies).start().await?;
+        let mut builder = configure(builder, recorder.clone(), &self.work, self.copies);
+        let mut entrances = Vec::new();
+        for work in self.work.iter() {
+            let Work::Routed { keys, via } = *work else { continue };
+            let (attached, entrance) = Entrance::attach(builder, recorder.clone(), keys, via);
+            builder = attached;
+            entrances.push(entrance);
+        }
+        let node = builder.start().await?;
+        let closings = Vec::from_iter(entrances.into_iter().map(|entrance| entrance.open(&node)));
+        let finish_requests = Box::pin(join_all(closings).map(drop));
         let port = RedisPort::open(&node);
         self.redis_ports.lock().insert(number, port.clone());
-        let shutdown = ClientShutdown { disconnect: Box::pin(port.close()), ..ClientShutdown::default() };
+        let shutdown = ClientShutdown { finish_requests, disconnect: Box::pin(port.close()) };
         self.stage.set_client_shutdown(number, shutdown);
         Ok(node)
     }
@@ -131,6 +146,8 @@ fn add_work(builder: Builder, recorder: Recorder, work: &Work) -> Builder {
             builder.every(&name.clone(), period, move |tick| run_job(recorder.clone(), name.clone(), tick))
         }
         Work::Tasks { save, .. } => builder.live(TASKS, move |live| run_task(recorder.clone(), save, live)),
+        // It also has a part after the start.
+        Work::Routed { .. } => builder,
         Work::Timers(_) => builder.method(TICK, move |ticks, (), turn| {
             recorder.begin(Task::Timer);
             *ticks += 1;

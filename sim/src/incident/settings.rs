@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use swimring::{Eviction, Preset};
 
-use super::script::{Kind, Machine, Options, Release, Script};
+use super::script::{Kind, Machine, Options, Release, Script, Work};
 
 /// Suspicions last longer in a larger cluster.
 const SMALL_CLUSTER_MAX: usize = 31;
@@ -82,7 +82,8 @@ impl Settings {
             copies: options.copies,
             eviction,
             has_small_stores: options.max_entries.or(options.max_memory).or(options.memory).is_some(),
-            has_hidden_writes: !script.work.is_empty() || script.data.kinds.contains(&Kind::Order),
+            has_hidden_writes: script.work.iter().any(|work| !matches!(work, Work::Routed { .. }))
+                || script.data.kinds.contains(&Kind::Order),
             deadline: script.data.deadline,
             detection,
             has_quick_failover: options.preset != Preset::Wan

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::script::{Kind, Verb, Who};
+use super::script::{Kind, Verb, Way, Who};
 use super::traffic::Reading;
 
 pub type Nodes = BTreeSet<usize>;
@@ -38,6 +38,7 @@ pub struct History {
     pub disk_losses: Vec<DiskLoss>,
     pub set_aside: Vec<SetAside>,
     pub runs: Vec<Run>,
+    pub served: Vec<Served>,
     pub statuses: Vec<Status>,
     /// If the plan has sizes: one at its beginning, before each step, and at its end.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -245,6 +246,15 @@ pub enum Task {
     Key(String),
     /// The effect that this operation has asked for.
     Effect(usize),
+}
+
+/// The application of a node has handled a request for a key.
+#[derive(Copy, Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Served {
+    pub node: usize,
+    pub key: usize,
+    pub via: Way,
+    pub at: Duration,
 }
 
 /// What `swimring status` has said.

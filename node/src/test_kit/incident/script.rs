@@ -195,6 +195,20 @@ pub enum Work {
         keys: usize,
         save: Duration,
     },
+    /// Each node sends requests for the first so many keys, which have to run at their owners.
+    Routed {
+        keys: usize,
+        via: Way,
+    },
+}
+
+keywords! {
+    /// How a request reaches the owner of its key.
+    Way {
+        Service = "service",
+        Router = "router",
+        FrontDoor = "front",
+    }
 }
 
 /// Some nodes.

@@ -19,7 +19,7 @@ const SECOND: Duration = Duration::from_secs(1);
 const TASKS_SAVE_IN: Duration = Duration::from_millis(200);
 const SAVE_MAX: Duration = Duration::from_secs(5);
 const DRIFT_PPM_MAX: u32 = 500_000;
-const STATEMENTS: [&str; 14] = [
+const STATEMENTS: [&str; 15] = [
     "nodes",
     "options",
     "seeds",
@@ -31,6 +31,7 @@ const STATEMENTS: [&str; 14] = [
     "job",
     "timers",
     "tasks",
+    "routed",
     "at",
     "then",
     "expect",
@@ -109,7 +110,7 @@ impl Script {
             ["data", rest @ ..] => return set_data(&mut self.data, rest).map(|()| Statement::Data),
             ["link", rest @ ..] => return Ok(Statement::Link(push(&mut self.links, link(rest)?))),
             all @ ["at" | "then", ..] => return Ok(Statement::Step(push(&mut self.steps, step(all)?))),
-            all @ ["work" | "job" | "timers" | "tasks", ..] => {
+            all @ ["work" | "job" | "timers" | "tasks" | "routed", ..] => {
                 return Ok(Statement::Work(push(&mut self.work, work(all)?)));
             }
             ["expect", rest @ ..] => return Ok(Statement::Limit(push(&mut self.limits, limit(rest)?))),
@@ -234,6 +235,10 @@ fn work(words: &[&str]) -> Parsed<Work> {
         (["tasks", keys, _], Some(("save", save))) => {
             tasks(keys, time_within("a save", save, Duration::ZERO..=SAVE_MAX)?)?
         }
+        (["routed", keys, _], Some(("via", way))) => {
+            Work::Routed { keys: within("routed", keys, 1..=100)?, via: way.parse()? }
+        }
+        (["routed", ..], _) => return Err("write `routed N via=service|router|front`".into()),
         _ => return Err("write `work NAME shards=N`, `job NAME every=T`, `timers N` or `tasks N [save=T]`".into()),
     })
 }

@@ -60,6 +60,7 @@ impl Display for Work {
             Self::Shards { name, count } => write!(f, "work {name} shards={count}"),
             Self::Job { name, period } => write!(f, "job {name} every={}", time(*period)),
             Self::Tasks { keys, save } => write!(f, "tasks {keys} save={}", time(*save)),
+            Self::Routed { keys, via } => write!(f, "routed {keys} via={}", via.word()),
             Self::Timers(count) => write!(f, "timers {count}"),
         }
     }

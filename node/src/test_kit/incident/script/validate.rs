@@ -142,7 +142,11 @@ impl Script {
             Work::Shards { name, .. } | Work::Job { name, .. } => format!("work {name}"),
             Work::Timers(_) => "timers".into(),
             Work::Tasks { .. } => "tasks".into(),
+            Work::Routed { via, .. } => format!("routed via {}", via.word()),
         };
+        if let Work::Routed { keys, .. } = self.work[index] {
+            require(keys <= self.data.keys, format!("the plan has only {} keys: raise `data keys=`", self.data.keys))?;
+        }
         let is_new = self.work[..index].iter().all(|earlier| name_of(earlier) != name_of(&self.work[index]));
         require(is_new, "an earlier statement has this work already: remove one, or rename it if it has a name")?;
         require(index < WORK_MAX, format!("a plan has at most {WORK_MAX} kinds of work"))
