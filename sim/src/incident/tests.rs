@@ -9,6 +9,7 @@ mod ejection;
 mod founding;
 mod sizes;
 mod upgrades;
+mod version_1;
 
 fn run(statements: &str) -> Incident {
     Incident::run(&Script::parse(&format!("plan 2\n{statements}")).unwrap(), 0)
@@ -159,6 +160,12 @@ fn a_wrong_plan_gets_its_line_and_the_way_out() {
         ("nodes 1 --weight 2 spare", "[spare] [FLAGS]"),
         ("nodes 1 --weight 2 older", "[older]"),
         ("options --majority ; data kinds=queues ; nodes 1 older", "no queues"),
+        ("nodes 1 release=0.1.3", "0.1.5"),
+        ("at 1s clock n1 drift=5", "-5%"),
+        ("at 1s clock n1 drift=-90%", "50%"),
+        ("routed 3", "via="),
+        ("routed 3 via=proxy", "front"),
+        ("data keys=2 ; routed 3 via=front", "keys="),
         ("tasks 3 save=1h", "5s"),
         ("link loss=50%", "at 30s"),
         ("data rate=10000 keys=1", "keys="),

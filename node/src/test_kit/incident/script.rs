@@ -16,6 +16,7 @@ mod parse;
 mod print;
 mod sizes;
 mod validate;
+mod version_1;
 pub mod words;
 
 /// A share of 100 %, in millionths.

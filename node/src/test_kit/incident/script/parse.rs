@@ -6,6 +6,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use super::validate::Statement;
+use super::version_1;
 use super::words::{Parsed, call, canonical, delay, duration, number, pair, percent, statements, time, unknown, words};
 use super::{
     Action, Data, Limit, Link, Load, Machine, Measure, Overrides, ProcessAction, Quality, Release, Repeat, Script,
@@ -53,20 +54,6 @@ const USAGES: [(&str, &str); 11] = [
     ("heal", "heal"),
     ("settle", "settle"),
 ];
-/// Words of version 1, and what replaces them.
-const REPLACED: [(&str, &str); 11] = [
-    ("world", "nodes 5 zone=east"),
-    ("join", "nodes 1 spare ; at 30s start n6"),
-    ("roll", "deploy WHO"),
-    ("drain", "cordon WHO"),
-    ("bridge", "cut WHO from WHO"),
-    ("loss", "link loss=40% of WHO"),
-    ("dup", "link dup=5%"),
-    ("reorder", "link latency=1ms..20ms"),
-    ("hole", "link mtu=1300 of WHO"),
-    ("status", "run status at WHO"),
-    ("copies", "options --copies 2"),
-];
 
 /// A mistake in the text of a script.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -93,7 +80,8 @@ impl Script {
         let mut script = Self { counts_from_zero, ..Self::default() };
         let mut lines = Vec::new();
         for (line, text) in statements {
-            let statement = script.add(text).map_err(|problem| ScriptError { line, problem })?;
+            let explain = |problem| ScriptError { line, problem: version_1::advice(text).unwrap_or(problem) };
+            let statement = script.add(text).map_err(explain)?;
             lines.push((statement, line));
         }
         script.validate().map_err(|(wrong, problem)| {
@@ -124,7 +112,7 @@ impl Script {
             other if actions().contains(&canonical(other[0])) => {
                 return Err(format!("a step needs a time: `at 30s {text}`"));
             }
-            other => return Err(unknown_or_replaced(other[0], &STATEMENTS)),
+            other => return Err(unknown(other[0], &STATEMENTS)),
         }
         Ok(Statement::Other)
     }
@@ -180,13 +168,6 @@ fn push<T>(list: &mut Vec<T>, item: T) -> usize {
     list.len() - 1
 }
 
-fn unknown_or_replaced(word: &str, known: &[&str]) -> String {
-    match REPLACED.iter().find(|(old, _)| *old == word) {
-        Some((_, new)) => format!("`{word}` belongs to plan 1: in plan 2, write for example `{new}`"),
-        None => unknown(word, known),
-    }
-}
-
 pub(super) fn within<T: FromStr + PartialOrd + Display>(what: &str, text: &str, range: RangeInclusive<T>) -> Parsed<T> {
     let value = text.parse().ok().filter(|value| range.contains(value));
     value.ok_or_else(|| format!("{what} is a number from {} to {}, not {text:?}", range.start(), range.end()))
@@ -215,7 +196,7 @@ fn set_data(data: &mut Data, words: &[&str]) -> Parsed<()> {
             ("kinds", "all") => data.kinds = super::Kind::of_every_mode(),
             ("kinds", value) => data.kinds = list(value)?,
             ("deadline", value) => data.deadline = time_within("a deadline", value, SECOND..=60 * SECOND)?,
-            (other, _) => return Err(unknown_or_replaced(other, &["rate", "keys", "kinds", "deadline"])),
+            (other, _) => return Err(unknown(other, &["rate", "keys", "kinds", "deadline"])),
         }
     }
     Ok(())
@@ -294,7 +275,7 @@ fn usage(action: &str) -> String {
     match USAGES.iter().find(|(word, _)| *word == action) {
         Some((_, usage)) => format!("write `{usage}`, where WHO is a word such as n1, zone:east or nodes(n1 n2)"),
         None if actions().contains(&action) => format!("write `{action} WHO`, such as `{action} nodes(n1 n2)`"),
-        None => unknown_or_replaced(action, &actions()),
+        None => unknown(action, &actions()),
     }
 }
 
