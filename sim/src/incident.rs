@@ -9,6 +9,7 @@ use self::findings::{Findings, Property};
 use self::history::History;
 use self::script::Script;
 use self::settings::Settings;
+use self::verdicts::Verdicts;
 use crate::world::Verdict;
 
 pub(crate) mod anomalies;
@@ -19,6 +20,7 @@ pub(crate) mod findings;
 pub(crate) mod profiles;
 pub(crate) mod settings;
 mod stored;
+pub(crate) mod verdicts;
 mod workload;
 
 /// A run that has ended. `run --trace` writes it.
@@ -44,8 +46,7 @@ impl Incident {
             if panic.is_none() { checks::check(&mut history, Settings::of(script)) } else { Findings::default() };
         findings.check(Property::NoPanic, history.end, panic.is_none(), || panic.clone().unwrap_or_default());
         for limit in &script.limits {
-            let missed = limit.missed_in(&history);
-            findings.check(Property::Expect, history.end, missed.is_none(), || missed.unwrap_or_default());
+            findings.check_limit(history.end, limit.missed_in(&history));
         }
         Self { plan: script.to_string(), seed, hash, packets, panic, findings, history }
     }
@@ -56,6 +57,10 @@ impl Incident {
             None if self.findings.violations.is_empty() => Verdict::Clean,
             None => Verdict::Violation,
         }
+    }
+
+    pub(crate) fn verdicts(&self) -> Verdicts {
+        Verdicts::of(&self.findings.broken_promises(), self.panic.is_some())
     }
 
     pub(crate) fn node_seconds(&self) -> f64 {

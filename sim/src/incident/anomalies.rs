@@ -24,6 +24,7 @@ pub(super) const EXPIRY_MARGIN: Duration = Duration::from_secs(1);
 pub(crate) struct Miss {
     pub(super) reader: usize,
     pub(super) write: usize,
+    /// Whether it never comes back. If the reader has failed, the write is only out of reach at the end of the run.
     pub(super) is_loss: bool,
 }
 
@@ -113,9 +114,11 @@ pub(crate) fn mark(history: &mut History) -> Vec<Miss> {
         let reader = &mut history.operations[miss.reader];
         reader.is_stale = reader.is_done();
         let at = reader.time.end;
+        let has_read = reader.is_done();
         let write = &mut history.operations[miss.write];
         if miss.is_loss && write.is_done() {
-            write.lost_at = Some(at);
+            write.lost_at = has_read.then_some(at);
+            write.unreachable_at = (!has_read).then_some(at);
         }
     }
     misses

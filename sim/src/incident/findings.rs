@@ -7,6 +7,10 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use swimring_membership::ordered::OrderedMap;
 
+use super::impact::Missed;
+use super::script::Measure;
+use super::verdicts::Promise;
+
 /// The most violations of one property that are described. The others are counted.
 const DESCRIBED_MAX: u64 = 3;
 
@@ -44,6 +48,7 @@ described! {
         Recovers: "without faults, the nodes settle",
         HealthyStays: "only a node with a stuck runtime or bad links for calls is ejected",
         GapsClose: "no gap remains unless values are missing",
+        Reachable: "at the end, a key with acknowledged writes is refused only if a rule allows it",
         ReadsAreFresh: "an operation misses an earlier write only if a rule allows it",
         ValueSurvives: "a write is lost only if a rule allows it",
         DeletionSurvives: "a deleted value returns only if a rule allows it",
@@ -122,6 +127,29 @@ pub(crate) struct Findings {
     pub(crate) rules: OrderedMap<Rule, u64>,
     /// Keys with too many concurrent operations for the search of a linearization.
     pub(crate) undecided: BTreeSet<String>,
+    /// What the `expect` statements that do not hold are about.
+    #[serde(default)]
+    missed_limits: BTreeSet<Promise>,
+}
+
+impl Property {
+    /// `None`: it depends on the limit, or a panic has ended the run.
+    pub(crate) fn promise(self) -> Option<Promise> {
+        match self {
+            Self::NoPanic | Self::Expect => None,
+            Self::Serves
+            | Self::Recovers
+            | Self::HealthyStays
+            | Self::GapsClose
+            | Self::Reachable
+            | Self::VotersFollow
+            | Self::MajorityServes
+            | Self::EffectRuns
+            | Self::ShardsRun
+            | Self::PlannedChange => Some(Promise::Availability),
+            _ => Some(Promise::Safety),
+        }
+    }
 }
 
 impl Rule {
@@ -142,6 +170,18 @@ impl Findings {
             self.violations.push(Violation { oracle: property, at_ms: at.as_millis() as u64, message: message() });
             self.violations.sort_by_key(|violation| violation.at_ms);
         }
+    }
+
+    pub(super) fn check_limit(&mut self, at: Duration, missed: Option<Missed>) {
+        let Some(Missed { measure, message }) = missed else { return self.pass(Property::Expect) };
+        let is_wrong_answer = matches!(measure, Measure::Stale | Measure::Lost);
+        self.missed_limits.insert(if is_wrong_answer { Promise::Safety } else { Promise::Availability });
+        self.check(Property::Expect, at, false, || message);
+    }
+
+    pub(super) fn broken_promises(&self) -> Vec<Promise> {
+        let of_properties = self.broken.keys().filter_map(|property| property.promise());
+        of_properties.chain(self.missed_limits.iter().copied()).collect()
     }
 
     pub(super) fn pass(&mut self, property: Property) {

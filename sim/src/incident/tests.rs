@@ -42,7 +42,20 @@ fn a_crash_of_all_nodes_loses_each_value_unless_it_is_saved() {
     let plan = "nodes 2 ; data rate=0 keys=10 ; at 2s crash all";
     assert_eq!(allowed(&format!("{plan} for 1s")).0.lost_writes, 10);
     assert_eq!(allowed(&format!("{plan} for 1s ; options --save /values")).0.lost_writes, 0);
-    assert_eq!(allowed(&format!("{plan} ; options --save /values")).0.lost_writes, 10, "they are out of reach");
+    let (cost, _) = allowed(&format!("{plan} ; options --save /values"));
+    assert_eq!([cost.lost_writes, cost.unreachable_writes], [0, 10]);
+}
+
+#[test]
+fn a_missed_limit_counts_against_the_promise_that_it_is_about() {
+    use verdicts::Standing::{Held, Violated};
+    let verdicts = |statements: &str| {
+        let Verdicts { safety, availability } = run(&format!("nodes 2 ; data rate=0 keys=4 ; {statements}")).verdicts();
+        [safety, availability]
+    };
+    assert_eq!(verdicts("at 2s crash all for 1s"), [Held, Held]);
+    assert_eq!(verdicts("at 2s crash all for 1s ; expect lost<=0"), [Violated, Held]);
+    assert_eq!(verdicts("at 2s crash all ; options --save /values ; expect lost<=0"), [Held, Violated]);
 }
 
 #[test]

@@ -52,7 +52,9 @@ impl Run {
     }
 
     fn headline(&self, impact: &Impact) -> String {
-        let has_impact = impact.total.failed + impact.total.stale_reads + impact.total.lost_writes > 0;
+        let has_impact =
+            impact.total.failed + impact.total.stale_reads + impact.total.lost_writes + impact.total.unreachable_writes
+                > 0;
         match self.0.verdict() {
             Verdict::Clean if has_impact => "the guarantees held, with impact".into(),
             Verdict::Clean => "the guarantees held".into(),
@@ -96,6 +98,8 @@ impl Run {
         let answer = json!({
             "hash": self.0.hash,
             "verdict": self.0.verdict().name(),
+            "safety": self.0.verdicts().safety,
+            "availability": self.0.verdicts().availability,
             "impact": impact,
             "violations": Vec::from_iter(violations),
             "broken": findings.broken,
@@ -119,6 +123,7 @@ impl Run {
             history.end.as_secs(),
             self.0.hash
         );
+        say!("{}", self.0.verdicts());
         say!("{impact}");
         for status in history.statuses.iter().filter(|status| !status.is_probe) {
             say!(

@@ -88,6 +88,9 @@ pub struct Operation {
     pub is_stale: bool,
     /// When this acknowledged write was found to be gone.
     pub lost_at: Option<Duration>,
+    /// When the last read of the run was refused, so that this acknowledged write stays out of reach. It may not be lost.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unreachable_at: Option<Duration>,
     /// The rule that allows its failure, staleness or loss.
     pub rule: Option<String>,
 }
@@ -372,6 +375,7 @@ impl Operation {
             is_probe: false,
             is_stale: false,
             lost_at: None,
+            unreachable_at: None,
             rule: None,
         }
     }

@@ -35,6 +35,8 @@ pub struct Cost {
     pub failed: u64,
     pub stale_reads: u64,
     pub lost_writes: u64,
+    /// The acknowledged writes whose keys are refused at the end.
+    pub unreachable_writes: u64,
     /// For how long some operations failed.
     pub unavailable_ms: u64,
     /// The longest wait for an operation that succeeded.
@@ -115,11 +117,13 @@ impl Cost {
             all().filter(|operation| !operation.is_probe && period.contains(&operation.time.end)).collect();
         let done = || ended.iter().filter(|operation| operation.is_done());
         let slowest = done().map(|operation| operation.time.end - operation.time.start).max();
+        let is_in_period = |at: Option<Duration>| at.is_some_and(|at| period.contains(&at));
         Self {
             operations: ended.len() as u64,
             failed: (ended.len() - done().count()) as u64,
             stale_reads: done().filter(|operation| operation.is_stale).count() as u64,
-            lost_writes: all().filter(|write| write.lost_at.is_some_and(|at| period.contains(&at))).count() as u64,
+            lost_writes: all().filter(|write| is_in_period(write.lost_at)).count() as u64,
+            unreachable_writes: all().filter(|write| is_in_period(write.unreachable_at)).count() as u64,
             unavailable_ms: unavailable(&ended).as_millis() as u64,
             slowest_ms: slowest.unwrap_or_default().as_millis() as u64,
         }
@@ -131,6 +135,7 @@ impl Cost {
             Measure::Failed => self.failed,
             Measure::Stale => self.stale_reads,
             Measure::Lost => self.lost_writes,
+            Measure::Unreachable => self.unreachable_writes,
             Measure::Unavailable => self.unavailable_ms,
             Measure::Slowest => self.slowest_ms,
         }
@@ -248,13 +253,30 @@ fn by_work(history: &History, runs: &OrderedMap<&Task, Vec<&Run>>) -> Vec<WorkIm
     by_name.into_values().collect()
 }
 
+/// A limit that a run has not kept.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Missed {
+    /// What there is too much of, or too little.
+    pub measure: Measure,
+    pub message: String,
+}
+
 impl Limit {
-    /// Says by how much a run has missed this limit, if it has.
-    pub fn missed_in(&self, history: &History) -> Option<String> {
-        let value = Cost::of(history, &history.select(&self.callers), &(Duration::ZERO..NEVER)).measure(self.measure);
+    pub fn missed_in(&self, history: &History) -> Option<Missed> {
+        let cost = Cost::of(history, &history.select(&self.callers), &(Duration::ZERO..NEVER));
+        let value = cost.measure(self.measure);
         let holds = if self.measure == Measure::Operations { value >= self.bound } else { value <= self.bound };
-        let unit = if self.measure.is_time() { " ms" } else { "" };
-        (!holds).then(|| format!("`{self}` does not hold: the run has {value}{unit}"))
+        if !holds {
+            let unit = if self.measure.is_time() { " ms" } else { "" };
+            let message = format!("`{self}` does not hold: the run has {value}{unit}");
+            return Some(Missed { measure: self.measure, message });
+        }
+        // A run cannot show that such writes have survived.
+        let unreachable = cost.unreachable_writes;
+        (self.measure == Measure::Lost && value + unreachable > self.bound).then(|| Missed {
+            measure: Measure::Unreachable,
+            message: format!("`{self}` cannot be confirmed: {unreachable} writes are out of reach at the end"),
+        })
     }
 }
 
@@ -264,13 +286,11 @@ impl Display for Cost {
         if self.failed > 0 {
             write!(f, " over {}", seconds(self.unavailable_ms))?;
         }
-        write!(
-            f,
-            ", {} stale reads, {} lost writes, slowest {}",
-            self.stale_reads,
-            self.lost_writes,
-            seconds(self.slowest_ms)
-        )
+        write!(f, ", {} stale reads, {} lost writes", self.stale_reads, self.lost_writes)?;
+        if self.unreachable_writes > 0 {
+            write!(f, ", {} writes out of reach at the end", self.unreachable_writes)?;
+        }
+        write!(f, ", slowest {}", seconds(self.slowest_ms))
     }
 }
 

@@ -377,6 +377,7 @@ keywords! {
         Failed = "failed",
         Stale = "stale",
         Lost = "lost",
+        Unreachable = "unreachable",
         Unavailable = "unavailable",
         Slowest = "slowest",
     }

@@ -48,7 +48,7 @@ impl Sim {
             println!("seed {}: {}", self.seed(), Impact::of(&history));
         }
         if let Some(missed) = script.limits.iter().find_map(|limit| limit.missed_in(&history)) {
-            panic!("{missed}");
+            panic!("{}", missed.message);
         }
     }
 

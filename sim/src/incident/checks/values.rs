@@ -70,6 +70,7 @@ fn attribute_lost_counts(run: &Circumstances<'_>, all: &mut [Judged]) {
 fn classify(run: &Circumstances<'_>, &Judged { miss, rule }: &Judged, findings: &mut Findings) {
     let case = Case::new(run, miss);
     let property = match case.kind {
+        _ if !case.reader.is_done() => Property::Reachable,
         _ if rule.is_none() && case.sides_without_past().any(|has_restarted| !has_restarted) => Property::OneCluster,
         Kind::Lock if run.settings.has_majority_rule && case.reader.verb == Verb::Update => Property::LockIsExclusive,
         _ if run.settings.has_majority_rule => Property::Linearizable,
@@ -78,7 +79,11 @@ fn classify(run: &Circumstances<'_>, &Judged { miss, rule }: &Judged, findings: 
         _ => Property::ValueSurvives,
     };
     findings.classify(property, case.reader.time.end, rule, || {
-        let how = if miss.is_loss { "shows the loss of" } else { "has missed" };
+        let how = match miss.is_loss {
+            true if case.reader.is_done() => "shows the loss of",
+            true => "is the last read, and cannot reach",
+            false => "has missed",
+        };
         format!("{} {how} {}", run.history.describe(miss.reader), run.history.describe(miss.write))
     });
 }

@@ -5,6 +5,8 @@ use std::fmt;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use swimring_membership::ordered::OrderedMap;
 
+use crate::incident::verdicts::Promise;
+
 macro_rules! properties {
     ($($name:ident $statement:literal)*) => {
         /// A property that must hold in every run.
@@ -105,6 +107,18 @@ properties! {
     // New properties come last, so that released ones keep their numbers.
     F20 "Two nodes that cannot reach each other call each other through a third one that reaches both, from 5 s after the cut on."
     S5 "Of two writes of a key, the later one wins, even if they were made on both sides of a partition."
+}
+
+impl Property {
+    pub(crate) fn promise(self) -> Promise {
+        use Property::{D1, F11, F13, F14, F16, F18, F20, L2, L4, L5, L7, L12, L13, M15, P4, P7};
+        match self {
+            M15 | L2 | L4 | L5 | L7 | L12 | L13 | F11 | F13 | F14 | F16 | F18 | F20 | P4 | P7 | D1 => {
+                Promise::Availability
+            }
+            _ => Promise::Safety,
+        }
+    }
 }
 
 impl fmt::Display for Property {

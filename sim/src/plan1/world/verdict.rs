@@ -1,6 +1,7 @@
 //! The verdict on a run.
 
 use super::World;
+use crate::incident::verdicts::{Promise, Verdicts};
 
 /// The result of a run.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,12 +62,23 @@ impl World {
             Verdict::Crash
         } else if !self.findings.violations.is_empty() {
             Verdict::Violation
-        } else if self.core.is_some()
-            && self.converged_after.unwrap_or_else(|| self.now.since(self.quiet_at)) > self.plan.expect.converged
-        {
+        } else if self.agrees_too_late() {
             Verdict::NotConverged
         } else {
             Verdict::Clean
         }
+    }
+
+    fn agrees_too_late(&self) -> bool {
+        self.core.is_some()
+            && self.converged_after.unwrap_or_else(|| self.now.since(self.quiet_at)) > self.plan.expect.converged
+    }
+
+    pub(crate) fn verdicts(&self) -> Verdicts {
+        let mut broken = Vec::from_iter(self.findings.violations.iter().map(|violation| violation.oracle.promise()));
+        if self.agrees_too_late() {
+            broken.push(Promise::Availability);
+        }
+        Verdicts::of(&broken, self.panic.is_some())
     }
 }

@@ -11,6 +11,7 @@ use twox_hash::XxHash3_64;
 use crate::incident::findings::{Property, Rule};
 use crate::incident::impact::Impact;
 use crate::incident::script::{Measure, Script};
+use crate::incident::verdicts::Tally;
 use crate::incident::{Incident, profiles};
 use crate::tools::determinism::{self, DeterminismError, Runs};
 use crate::tools::progress::{FAILED, Progress, ProgressError, Step};
@@ -42,6 +43,8 @@ pub(in crate::tools) struct Summary {
     /// Always 0: a cluster that does not settle violates a property.
     nonconverged: u64,
     crashes: u64,
+    #[serde(default)]
+    broke: Tally,
     failures: Vec<Failure>,
     /// The steps that have hit something, by their first word.
     faults: OrderedMap<String, u64>,
@@ -175,6 +178,7 @@ impl Summary {
         let Incident { findings, history, .. } = incident;
         let cost = Impact::of(history).total;
         self.plans += 1;
+        self.broke.add(incident.verdicts());
         self.calls += cost.operations;
         self.node_seconds += incident.node_seconds();
         self.undecided_keys += findings.undecided.len();
@@ -218,6 +222,7 @@ impl Summary {
         say!(
             "{plans} plans on whole nodes: {violations} violations, {crashes} crashes; {node_seconds:.0} node-seconds in {wall_s:.1} s"
         );
+        say!("{}", self.broke);
         let faults = Vec::from_iter(self.faults.iter().map(|(kind, count)| format!("{kind} {count}")));
         say!("faults that took effect: {}", faults.join(", "));
         say!("impact of a plan, of {} operations in all:", self.calls);

@@ -6,6 +6,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::checks::{Counts, Property};
+use crate::incident::verdicts::Tally;
 use crate::world::{Verdict, World};
 
 /// The highest number of failures that are listed.
@@ -28,6 +29,8 @@ pub(super) struct Summary {
     pub(super) violations: u64,
     pub(super) nonconverged: u64,
     pub(super) crashes: u64,
+    #[serde(default)]
+    broke: Tally,
     pub(super) failures: Vec<Failure>,
     faults: BTreeMap<String, u64>,
     oracles: Counts,
@@ -82,6 +85,7 @@ impl Summary {
     /// Adds the result of one run. Returns the failure if it failed.
     pub(super) fn add(&mut self, seed: u64, replay: String, world: &World) -> Option<Failure> {
         self.plans += 1;
+        self.broke.add(world.verdicts());
         let failure = |oracle: &str, message| Failure { seed, oracle: oracle.into(), replay, message };
         let failure = match world.verdict() {
             Verdict::Crash => {
@@ -178,6 +182,7 @@ impl Summary {
             self.node_seconds,
             self.wall_s
         );
+        say!("{}", self.broke);
         say!("faults that took effect: {}", list(self.faults.iter()));
         say!("checks, and the share of the plans in which each was made:");
         for (property, count) in self.oracles.iter() {

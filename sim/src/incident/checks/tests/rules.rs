@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::incident::script::Kind;
+use crate::incident::verdicts::Promise;
 
 #[test]
 fn a_single_crash_excuses_only_its_own_keys_and_only_for_five_seconds() {
@@ -183,4 +184,11 @@ fn a_job_runs_again_only_if_a_fault_has_interrupted_it() {
     let job = || Task::Job { name: "report".into(), due_s: 0 };
     Story::of(DEFAULT).begin(N1, job()).restart(&[N1]).at(10).begin(N2, job()).assert_allowed_by(Rule::Interrupted);
     Story::of(DEFAULT).restart(&[N1]).at(10).begin(N1, job()).begin(N2, job()).assert_violates(Property::RunsOnce);
+}
+
+#[test]
+fn a_key_that_is_refused_at_the_end_breaks_availability_and_not_safety() {
+    let refused = || Story::of(MAJORITY).update(N1, "a").at(10).audit_fails(N1, Outcome::MayBeMissing).in_gap();
+    refused().assert_violates(Property::Reachable);
+    assert_eq!(refused().findings().broken_promises(), [Promise::Availability]);
 }

@@ -287,6 +287,11 @@ impl Story {
         self.answer(node, Verb::Update, None).amend(|update| update.outcome = outcome)
     }
 
+    /// The simulator's own read fails.
+    pub(super) fn audit_fails(self, node: usize, outcome: Outcome) -> Self {
+        self.answer(node, Verb::Read, None).amend(|read| *read = Operation { outcome, is_probe: true, ..read.clone() })
+    }
+
     /// An update that gets no answer by its deadline.
     pub(super) fn time_out(self, node: usize) -> Self {
         let deadline = self.settings.deadline;
