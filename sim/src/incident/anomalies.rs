@@ -245,7 +245,7 @@ impl KeyHistory<'_> {
         let operations = self.numbers.iter().map(|number| self.operation(*number));
         let deletions = operations.filter(|operation| operation.verb == Verb::Delete && operation.may_have_written());
         let periods = deletions.scan(Duration::ZERO, |latest, deletion| {
-            *latest = deletion.time.end.max(*latest);
+            *latest = deletion.time_in_flight().end.max(*latest);
             Some(deletion.time.start..*latest)
         });
         periods.collect()
@@ -257,7 +257,7 @@ impl KeyHistory<'_> {
         let first = self.found_by(reader).first();
         let begun_by = first.map_or(ended, |first| self.established[first]);
         let overwritten_by = match first.map(|first| self.operation(*first)) {
-            Some(put) if put.verb == Verb::Put => Some(put.time.end),
+            Some(put) if put.verb == Verb::Put => Some(put.time_in_flight().end),
             _ => deletions[..deletions.partition_point(|deletion| deletion.start <= begun_by)]
                 .last()
                 .map(|last| last.end),

@@ -7,6 +7,7 @@ use crate::incident::findings::{Findings, Property, Rule};
 use crate::incident::history::{
     Links, NodeState, Nodes, Operation, Outcome, Period, Process, Snapshot, Volume, overlap,
 };
+use crate::incident::script::Verb;
 
 /// Returns the failures that a rule allows.
 pub(super) fn check(run: &Circumstances<'_>, findings: &mut Findings) -> Vec<(usize, Rule)> {
@@ -75,6 +76,7 @@ fn rule_for(run: &Circumstances<'_>, changes: &[Change], operation: &Operation) 
     match operation.outcome {
         Outcome::Full => run.settings.has_small_stores.then_some(Rule::StoreFull),
         Outcome::MayBeMissing if operation.is_in_gap => Some(Rule::Gap),
+        _ if is_job_in_gap(run, operation) => Some(Rule::Gap),
         _ if at_some_time(lacks_readiness) => Some(Rule::NotReady),
         _ if changes.iter().any(|change| change.affects(run, operation)) => Some(Rule::Detection),
         _ if at_some_time(limits_ejection) => Some(Rule::EjectionLimit),
@@ -86,6 +88,13 @@ fn rule_for(run: &Circumstances<'_>, changes: &[Change], operation: &Operation) 
         _ if limits::has_timed_out_on_slow_link(run, operation) => Some(Rule::SlowLink),
         _ => None,
     }
+}
+
+/// A push is refused if the data of its job is, and any node may hold that.
+fn is_job_in_gap(run: &Circumstances<'_>, operation: &Operation) -> bool {
+    let is_job = operation.key.is_some() && run.only_key(operation).is_none();
+    let has_gap = |now: &Snapshot| now.nodes.iter().any(|node| node.has_gap);
+    is_job && operation.verb == Verb::Update && run.around(&operation.time).iter().any(has_gap)
 }
 
 /// A holder that is dead or stuck does not count: the caller has to find that out.

@@ -9,6 +9,8 @@ use crate::incident::history::{History, NEVER, Nodes, Operation, Period, Process
 use crate::incident::script::{Command, DiskAction};
 use crate::incident::settings::Settings;
 
+/// After this time, the node of a Redis client fails a command, however patient the client is.
+const REDIS_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long new nodes wait for a silent seed.
 const SEEDS_AWAITED_FOR: Duration = Duration::from_secs(30);
 /// The other nodes learn within this time how far a holder has synced its files, apart from the time of the syncs.
@@ -130,6 +132,6 @@ pub(super) fn has_unseen_snapshot(run: &Circumstances<'_>, write: &Operation, ho
 
 /// Whether an operation has waited until its deadline, while data was moving over slow links.
 pub(super) fn has_timed_out_on_slow_link(run: &Circumstances<'_>, operation: &Operation) -> bool {
-    let has_timed_out = operation.time.start + run.settings.deadline <= operation.time.end;
+    let has_timed_out = operation.time.start + run.settings.deadline.min(REDIS_TIMEOUT) <= operation.time.end;
     run.settings.has_slow_links && has_timed_out && !run.is_settled(&operation.time)
 }

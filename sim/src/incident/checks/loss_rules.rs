@@ -92,7 +92,7 @@ impl<'a> Case<'a> {
         let until = first_read.map_or(NEVER, |read| read.time.start);
         let is_replaced = self.run.operations_of(self.key).any(|(number, rival)| {
             let has_known = rival.found_writes().is_some_and(|found| found.contains(&self.miss.write));
-            let is_meanwhile = self.write.time.start <= rival.time.end && rival.time.start < until;
+            let is_meanwhile = self.write.time.start <= rival.time_in_flight().end && rival.time.start < until;
             number != self.miss.write && rival.may_have_written() && is_meanwhile && !has_known
         });
         self.miss.is_loss && self.leaves_trace() && !is_replaced
@@ -140,12 +140,13 @@ impl<'a> Case<'a> {
             return self.run.splits_in(&self.write.time).next().is_some();
         }
         self.run.operations_of(self.key).any(|(number, rival)| {
-            let is_later = number != self.miss.write && rival.time.end + CLOCK_SKEW >= self.write.time.start;
+            let is_later =
+                number != self.miss.write && rival.time_in_flight().end + CLOCK_SKEW >= self.write.time.start;
             let has_known = rival.found_writes().is_some_and(|found| found.contains(&self.miss.write));
             // A deletion that may have run makes room for what the other side has begun in a gap.
             let since =
                 if rival.verb == Verb::Delete && !rival.is_done() { &self.period } else { self.time_of_effect() };
-            let is_apart = || self.run.splits_in(since).any(|split| overlap(split, &rival.time));
+            let is_apart = || self.run.splits_in(since).any(|split| overlap(split, &rival.time_in_flight()));
             rival.may_have_written() && is_later && !has_known && is_apart()
         })
     }

@@ -144,8 +144,9 @@ fn check_stops(run: &Circumstances<'_>, side: &Nodes, late: &Period, findings: &
     let history = run.history;
     for (number, operation) in history.operations.iter().enumerate() {
         if side.contains(&operation.node) && late.contains(&operation.time.end) {
-            let holds =
-                !operation.is_done() && (operation.outcome != Outcome::Unknown || operation.time.start < late.start);
+            // A client that has given up, or was sent away, has not been told that its command may have run.
+            let may_be_unknown = operation.time.start < late.start || operation.unanswered_until.is_some();
+            let holds = !operation.is_done() && (operation.outcome != Outcome::Unknown || may_be_unknown);
             findings.check(Property::MinorityRefuses, operation.time.end, holds, || history.describe(number));
         }
     }

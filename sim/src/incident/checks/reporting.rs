@@ -205,7 +205,7 @@ impl Aftermath<'_> {
     fn is_free_of_conflicts(&self, key: usize) -> bool {
         let operations = self.run.operations_of(key);
         let is_involved = |write: &Operation| {
-            overlap(&write.time, self.episode) || write.is_in_gap && write.time.start < self.period.end
+            overlap(&write.time_in_flight(), self.episode) || write.is_in_gap && write.time.start < self.period.end
         };
         let writes =
             Vec::from_iter(operations.clone().filter(|(_, write)| write.may_have_written() && is_involved(write)));

@@ -158,6 +158,10 @@ fn rule_for_half(run: &Circumstances<'_>, key: usize, transfer: usize, reader: &
     if run.has_second_cluster(&(unread.start.max(write.time.start)..unread.end)) {
         return Some(Rule::NewSeeds);
     }
+    // A job and its data have different holders, so a rollback may undo only one of them.
+    if run.only_key(reader).is_none() && run.may_roll_back(&(write.time.start..reader.time.end)) {
+        return Some(Rule::SetAside);
+    }
     if run.settings.has_majority_rule || run.is_settled(&unread) {
         return of_full_store;
     }

@@ -192,3 +192,32 @@ fn a_key_that_is_refused_at_the_end_breaks_availability_and_not_safety() {
     refused().assert_violates(Property::Reachable);
     assert_eq!(refused().findings().broken_promises(), [Promise::Availability]);
 }
+
+#[test]
+fn a_deletion_whose_client_has_given_up_takes_effect_only_while_its_node_works_on_it() {
+    let absent = |second| {
+        let deleting = Story::of(DEFAULT).at(10).crash(&[N2]).delete(N1).unanswered_until(second).settle();
+        deleting.at(13).update(N1, "a").at(20).read(N1, "")
+    };
+    assert!(absent(14).findings().violations.is_empty());
+    absent(12).assert_violates(Property::ValueSurvives);
+}
+
+#[test]
+fn a_client_of_the_minority_may_give_up_but_is_never_told_that_its_write_may_have_run() {
+    let apart = Story::of(MAJORITY).at(10).cut(&[N3]).change(&[N3], |node| node.is_ready = false).serve_alone(HOLDERS);
+    let failed = apart.at(20).fail(N3, Outcome::Unknown);
+    assert!(failed.clone().unanswered_until(25).findings().violations.is_empty());
+    failed.assert_violates(Property::MinorityRefuses);
+}
+
+#[test]
+fn a_gap_refuses_the_push_of_any_job_and_a_rollback_may_take_its_data() {
+    let with_gap = |kind| Story::of(SYNCED).kind(kind).change(&[N3], |node| node.has_gap = true);
+    with_gap(Kind::Job).fail(N1, Outcome::NotExecuted).assert_allowed_by(Rule::Gap);
+    with_gap(Kind::List).fail(N1, Outcome::NotExecuted).assert_violates(Property::Serves);
+
+    let queued = || Story::of(SYNCED).kind(Kind::Job).update(N1, "a").at(10);
+    queued().step("run data resume", &[N1]).read_half_of(N1, 'a').assert_allowed_by(Rule::SetAside);
+    queued().restart(ALL).read_half_of(N1, 'a').assert_violates(Property::Atomic);
+}

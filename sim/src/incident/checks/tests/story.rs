@@ -298,6 +298,14 @@ impl Story {
         self.fail(node, Outcome::Unknown).amend(|update| update.time.end = update.time.start + deadline)
     }
 
+    /// The client of the last operation has given up, and its node has worked on it until this second.
+    pub(super) fn unanswered_until(self, second: u64) -> Self {
+        self.amend(|operation| {
+            operation.outcome = Outcome::Unknown;
+            operation.unanswered_until = Some(Duration::from_secs(second));
+        })
+    }
+
     /// Copies all operations so far to another key with the same holders.
     pub(super) fn likewise_on_a_second_key(mut self) -> Self {
         let key = Some(self.history.keys.len());
