@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use super::history::{Found, History, NodeState, Nodes, Operation, Period, Process, Snapshot, Volume, overlap};
 use super::script::{Kind, Verb};
-use super::settings::lifetime;
+use super::settings::{Settings, lifetime};
 
 /// A cluster counts as settled once it has looked so for this long.
 pub(crate) const SETTLED_AFTER: Duration = Duration::from_secs(1);
@@ -95,14 +95,14 @@ pub(super) fn established(history: &History, numbers: &[usize]) -> BTreeMap<usiz
 }
 
 /// Marks the stale reads and lost writes in a history.
-pub(crate) fn mark(history: &mut History) -> Vec<Miss> {
+pub(crate) fn mark(history: &mut History, settings: Settings) -> Vec<Miss> {
     let episodes = episodes(history);
     let interim_clusters = &interim_clusters(history, &episodes);
     let mut misses = Vec::new();
     for (key, numbers) in history.keys.iter().zip(by_key(history)) {
         let Some(kind) = key.kind else { continue };
         let established = established(history, &numbers);
-        let key = KeyHistory { history, episodes: &episodes, interim_clusters, kind, numbers, established };
+        let key = KeyHistory { history, settings, episodes: &episodes, interim_clusters, kind, numbers, established };
         misses.extend(if matches!(kind, Kind::Stock | Kind::Counter) {
             key.missed_counts()
         } else {
@@ -126,6 +126,7 @@ pub(crate) fn mark(history: &mut History) -> Vec<Miss> {
 
 struct KeyHistory<'a> {
     history: &'a History,
+    settings: Settings,
     episodes: &'a [Period],
     interim_clusters: &'a [Period],
     kind: Kind,
@@ -267,7 +268,8 @@ impl KeyHistory<'_> {
             if write.verb == Verb::Delete {
                 return begun_by + CLOCK_SKEW < write.time.start;
             }
-            let may_have_expired = |lifetime| write.time.start + lifetime <= ended + EXPIRY_MARGIN;
+            let may_have_expired =
+                |lifetime| write.time.start + lifetime <= ended + EXPIRY_MARGIN + self.settings.drift_in(lifetime);
             let may_be_overwritten = overwritten_by.is_some_and(|by| write.time.start <= by.min(begun_by) + CLOCK_SKEW);
             !found.contains(&number) && !may_be_overwritten && !lifetime(self.kind).is_some_and(may_have_expired)
         }

@@ -22,7 +22,7 @@ mod work;
 
 /// Also writes into each operation what went wrong with it, and which rule allows that.
 pub(crate) fn check(history: &mut History, settings: Settings) -> Findings {
-    let misses = anomalies::mark(history);
+    let misses = anomalies::mark(history, settings);
     let run = Circumstances::new(history, settings);
     let mut findings = Findings::default();
     let mut allowed = availability::check(&run, &mut findings);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use swimring::{Eviction, Preset};
 
-use super::script::{Kind, Machine, Options, Release, Script, Work};
+use super::script::{CERTAIN, Kind, Machine, Options, Release, Script, Work};
 
 /// Suspicions last longer in a larger cluster.
 const SMALL_CLUSTER_MAX: usize = 31;
@@ -36,6 +36,8 @@ pub(crate) struct Settings {
     rebalancing: Duration,
     /// Whether links are too slow for the promises about waits.
     pub(super) has_slow_links: bool,
+    /// By how many millionths a clock drifts at most.
+    drift_ppm: u32,
     /// Whether the plan has sizes, and only planned changes.
     pub(super) is_planned: bool,
 }
@@ -93,6 +95,7 @@ impl Settings {
             isolation,
             rebalancing: transfer_time(script) * (1 + u32::from(options.copies)),
             has_slow_links: script.bandwidth.link.is_some_and(|bytes_per_s| bytes_per_s < LINK_BYTES_PER_S_MIN),
+            drift_ppm: script.drift_ppm_max(),
             is_planned: script.has_sizes() && script.steps.iter().all(|step| step.action.is_planned()),
         }
     }
@@ -100,6 +103,11 @@ impl Settings {
     pub(crate) fn of_version_1(preset: Preset, copies: u8) -> Self {
         let (detection, isolation) = waits_of(preset);
         Self { copies, detection, isolation, has_quick_failover: false, ..Self::of(&Script::default()) }
+    }
+
+    /// How much longer or shorter a time can be if a node measures it.
+    pub(super) fn drift_in(self, time: Duration) -> Duration {
+        time * self.drift_ppm / (CERTAIN - self.drift_ppm)
     }
 
     /// How long a cluster without faults may take to settle.

@@ -253,7 +253,8 @@ impl<'a> Circumstances<'a> {
                 overlap(&(wrong.start..end), &(episodes.start..period.end))
             })
         };
-        let steps = self.history.steps.iter().filter(|step| step.text.starts_with("clock") && is_in_force(step));
+        let sets_clock = |step: &PlayedStep| step.text.starts_with("clock") && !step.text.contains(" drift=");
+        let steps = self.history.steps.iter().filter(|step| sets_clock(step) && is_in_force(step));
         let wrong: Nodes = steps.flat_map(|step| step.nodes.clone()).collect();
         let has_stopped = |now: &Snapshot| now.nodes.iter().all(|node| !node.process.exists());
         2 * wrong.len() >= self.last().nodes_with(|node| node.process != Process::Spare).len()

@@ -136,7 +136,7 @@ fn check_contents(run: &Circumstances<'_>, key: usize, kind: Kind, findings: &mu
 
 fn check_expiry(run: &Circumstances<'_>, reader: usize, write: usize, lifetime: Duration, findings: &mut Findings) {
     let age = run.history.operations[write].time.end..run.history.operations[reader].time.start;
-    if age.end <= age.start + lifetime + EXPIRY_MARGIN {
+    if age.end <= age.start + lifetime + EXPIRY_MARGIN + run.settings.drift_in(lifetime) {
         return findings.pass(Property::ExpiresOnTime);
     }
     let rule = run.has_restarted_with_wrong_clocks(&age).then_some(Rule::WrongClocks);

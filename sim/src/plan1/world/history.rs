@@ -121,7 +121,7 @@ impl World {
         for snapshot in &mut history.snapshots {
             snapshot.nodes.resize_with(self.hosts.len(), NodeState::default);
         }
-        anomalies::mark(&mut history);
+        anomalies::mark(&mut history, Settings::of_version_1(self.plan.world.preset, self.copies()));
         // No caller waits for these any more.
         for number in writer.in_flight.values() {
             history.operations[*number].is_probe = true;

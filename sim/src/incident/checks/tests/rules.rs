@@ -221,3 +221,12 @@ fn a_gap_refuses_the_push_of_any_job_and_a_rollback_may_take_its_data() {
     queued().step("run data resume", &[N1]).read_half_of(N1, 'a').assert_allowed_by(Rule::SetAside);
     queued().restart(ALL).read_half_of(N1, 'a').assert_violates(Property::Atomic);
 }
+
+#[test]
+fn a_drifting_clock_moves_an_expiry_only_by_its_share() {
+    let locked = || Story::of(&format!("{MAJORITY} ; at 0s clock n1 drift=-10%")).kind(Kind::Lock).update(N1, "a");
+    assert!(locked().at(23).read(N1, "a").findings().violations.is_empty());
+    locked().at(24).read(N1, "a").assert_violates(Property::ExpiresOnTime);
+    assert!(locked().at(17).read(N1, "").findings().violations.is_empty());
+    locked().at(16).read(N1, "").assert_violates(Property::Linearizable);
+}
