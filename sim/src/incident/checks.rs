@@ -13,6 +13,7 @@ mod limits;
 mod linearizable;
 mod loss_rules;
 mod majority;
+mod owners;
 mod planned;
 mod reporting;
 mod rollbacks;
@@ -30,6 +31,7 @@ pub(crate) fn check(history: &mut History, settings: Settings) -> Findings {
     let judged = values::check(&run, &misses, &mut findings);
     if settings.has_majority_rule {
         majority::check(&run, &mut findings);
+        owners::check(&run, &mut findings);
     }
     reporting::check(&run, &judged, &mut findings);
     rollbacks::check_alarms(&run, &mut findings);

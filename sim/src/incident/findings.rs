@@ -46,6 +46,7 @@ described! {
         Expect: "the limits of the plan hold",
         Serves: "an operation fails only if a rule allows it",
         Recovers: "without faults, the nodes settle",
+        ShutdownEnds: "a graceful shutdown ends",
         HealthyStays: "only a node with a stuck runtime or bad links for calls is ejected",
         GapsClose: "no gap remains unless values are missing",
         Reachable: "at the end, a key with acknowledged writes is refused only if a rule allows it",
@@ -56,14 +57,17 @@ described! {
         VotersFollow: "under the majority rule, the members of a settled cluster are its voters",
         Linearizable: "under the majority rule, each key is linearizable",
         LockIsExclusive: "under the majority rule, a lock is not granted twice",
-        Atomic: "no client sees half of a transaction",
-        AtMostOnce: "a write takes effect at most once, and never if it was refused",
+        Atomic: "a transaction runs as a whole, and no client sees half of it",
+        AtMostOnce: "a write takes effect at most once",
+        RefusalIsFinal: "a refused write has no effect",
+        NoOverwrittenValue: "a cache may forget a value, but never returns an overwritten one",
         ExpiresOnTime: "no value outlives its expiry",
         StatusTells: "if a value is lost or unreachable, `status` says so",
         LossIsCounted: "the nodes count each key that has lost a write in a merge",
         NoFalseLoss: "they count none without a conflict",
         NoFalseAlarm: "a node sets files aside only after spoilt files, a second cluster or an operator's command",
         OneSideServes: "under the majority rule, at most one side acknowledges operations",
+        OneOwner: "under the majority rule, at most one node serves a key for a service, a router or the front door",
         MinorityRefuses: "a minority ends operations as not executed",
         MinorityIsUnready: "a minority is not ready",
         MinorityRunsNoTimer: "a minority runs no timers, effects, shards or jobs",
@@ -83,7 +87,7 @@ described! {
         Isolation: "a node that hears nobody waits before it continues alone",
         EjectionLimit: "a member is not ejected by one accuser, or while half of the members are",
         PoorLink: "the caller, or a node with the key, has a lossy or slow link",
-        StoreFull: "a full store refuses writes, or evicts values",
+        StoreFull: "a full store refuses writes and replicas",
         Gap: "a key in a reported gap reads as absent or old, or is refused",
         GapWrite: "an update in a gap loses against the real value",
         BothSides: "without the majority rule, each side of a partition serves and works",
@@ -106,6 +110,10 @@ described! {
         SetAside: "after a restored snapshot or an operator's command, the files with the lost writes are kept and reported",
         UnseenSnapshot: "no node notices that a restored snapshot lacks the writes from just before its crash",
         SlowLink: "operations time out while data moves over links of less than 10 MB/s",
+        Handover: "the old and the new owner of a key both serve it while the news of a change spreads",
+        Evicted: "a full cache forgets values",
+        EvictedReturns: "an evicted value returns with a node that has missed its eviction",
+        RestoredMajority: "no node notices that most nodes were restored from snapshots, until another one returns",
     }
 }
 
@@ -139,6 +147,7 @@ impl Property {
             Self::NoPanic | Self::Expect => None,
             Self::Serves
             | Self::Recovers
+            | Self::ShutdownEnds
             | Self::HealthyStays
             | Self::GapsClose
             | Self::Reachable

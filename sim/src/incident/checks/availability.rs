@@ -31,9 +31,24 @@ pub(super) fn check(run: &Circumstances<'_>, findings: &mut Findings) -> Vec<(us
     for phase in run.phases.iter().filter(|phase| !phase.has_faults()) {
         check_recovery(run, phase, findings);
     }
+    check_shutdowns(run, findings);
     check_gaps_close(run, findings);
     check_ejections(run, findings);
     allowed
+}
+
+/// A shutdown may take as long as a cluster may take to settle, which includes moving its data.
+fn check_shutdowns(run: &Circumstances<'_>, findings: &mut Findings) {
+    for node in run.history.all_nodes() {
+        let periods = run.history.periods(|now| now.nodes[node].process == Process::Leaving);
+        for (shutdown, _) in periods.iter().filter(|(_, is_leaving)| *is_leaving) {
+            let due = shutdown.start + run.settings.recovery() + slow_disks::failover_delay(run, shutdown);
+            findings.check(Property::ShutdownEnds, due, shutdown.end <= due, || {
+                let took = (shutdown.end - shutdown.start).as_secs();
+                format!("the graceful shutdown of {} takes {took} s", run.history.name(node))
+            });
+        }
+    }
 }
 
 fn check_ejections(run: &Circumstances<'_>, findings: &mut Findings) {

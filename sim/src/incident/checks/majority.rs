@@ -151,6 +151,11 @@ fn check_stops(run: &Circumstances<'_>, side: &Nodes, late: &Period, findings: &
             findings.check(Property::MinorityRefuses, operation.time.end, holds, || history.describe(number));
         }
     }
+    for served in history.served.iter().filter(|served| side.contains(&served.node) && late.contains(&served.at)) {
+        findings.check(Property::MinorityRefuses, served.at, false, || {
+            format!("{} serves {}", history.name(served.node), history.keys[served.key].name)
+        });
+    }
     let seen = late.start + SNAPSHOT_DELAY..late.end;
     let snapshots = history.during(&seen);
     for node in side.iter().filter(|node| history.during(late)[0].nodes[**node].process != Process::Stuck) {

@@ -7,6 +7,7 @@ use crate::incident::history::{Outcome, Task};
 mod disks;
 mod episodes;
 mod limits;
+mod owners;
 mod rules;
 mod story;
 

@@ -89,7 +89,6 @@ fn classify(run: &Circumstances<'_>, &Judged { miss, rule }: &Judged, findings: 
 }
 
 fn check_contents(run: &Circumstances<'_>, key: usize, kind: Kind, findings: &mut Findings) {
-    let operations = &run.history.operations;
     for (number, operation) in run.operations_of(key) {
         let ended = operation.time.end;
         let describe = || run.history.describe(number);
@@ -107,21 +106,9 @@ fn check_contents(run: &Circumstances<'_>, key: usize, kind: Kind, findings: &mu
             Some(Found::HalfOf(write)) => {
                 findings.classify(Property::Atomic, ended, rule_for_half(run, key, *write, operation), describe)
             }
-            Some(Found::Count(count)) => {
-                let updates = run.operations_of(key).filter(|(other, update)| {
-                    *other != number && update.may_have_written() && update.time.start <= ended
-                });
-                let holds = *count <= updates.count() as u64;
-                findings
-                    .check(Property::AtMostOnce, ended, holds, || format!("{}, but fewer can have run", describe()));
-            }
+            Some(Found::Count(count)) => check_count(run, key, number, *count, findings),
             Some(Found::Writes(found)) => {
-                let mut seen = BTreeSet::new();
-                let wrong = found.iter().find(|write| !seen.insert(**write) || !operations[**write].may_have_written());
-                findings.check(Property::AtMostOnce, ended, wrong.is_none(), || {
-                    let wrong = wrong.map(|write| run.history.describe(*write)).unwrap_or_default();
-                    format!("{} has {wrong} once too often", describe())
-                });
+                check_found_writes(run, number, found, findings);
                 if kind == Kind::Transfer {
                     findings.pass(Property::Atomic);
                 }
@@ -132,6 +119,32 @@ fn check_contents(run: &Circumstances<'_>, key: usize, kind: Kind, findings: &mu
             None => {}
         }
     }
+}
+
+/// A number does not list its updates. If it has more than can have run, refused ones are the likely cause.
+fn check_count(run: &Circumstances<'_>, key: usize, reader: usize, count: u64, findings: &mut Findings) {
+    let ended = run.history.operations[reader].time.end;
+    let updates = run
+        .operations_of(key)
+        .filter(|(other, update)| *other != reader && update.verb == Verb::Update && update.time.start <= ended);
+    let possible = updates.clone().filter(|(_, update)| update.may_have_written()).count() as u64;
+    let sent = updates.count() as u64;
+    let message = || format!("{}, but only {possible} can have run", run.history.describe(reader));
+    findings.check(Property::AtMostOnce, ended, count <= sent, message);
+    findings.check(Property::RefusalIsFinal, ended, count <= possible || sent < count, message);
+}
+
+fn check_found_writes(run: &Circumstances<'_>, reader: usize, found: &[usize], findings: &mut Findings) {
+    let ended = run.history.operations[reader].time.end;
+    let message = |write: Option<&usize>, how: &str| {
+        let write = write.map(|write| run.history.describe(*write)).unwrap_or_default();
+        format!("{} has {write}{how}", run.history.describe(reader))
+    };
+    let mut seen = BTreeSet::new();
+    let repeated = found.iter().find(|write| !seen.insert(**write));
+    findings.check(Property::AtMostOnce, ended, repeated.is_none(), || message(repeated, " once too often"));
+    let refused = found.iter().find(|write| !run.history.operations[**write].may_have_written());
+    findings.check(Property::RefusalIsFinal, ended, refused.is_none(), || message(refused, ""));
 }
 
 fn check_expiry(run: &Circumstances<'_>, reader: usize, write: usize, lifetime: Duration, findings: &mut Findings) {

@@ -63,7 +63,7 @@ fn check_exclusive(run: &Circumstances<'_>, runs: &[&Run], findings: &mut Findin
     }
 }
 
-fn rule_of_sides(run: &Circumstances<'_>, period: &Period) -> Option<Rule> {
+pub(super) fn rule_of_sides(run: &Circumstances<'_>, period: &Period) -> Option<Rule> {
     let has_given_up = run.has_given_up_in_episode(period);
     run.has_two_sides(period)
         .then_some(Rule::BothSides)

@@ -230,3 +230,15 @@ fn a_drifting_clock_moves_an_expiry_only_by_its_share() {
     assert!(locked().at(17).read(N1, "").findings().violations.is_empty());
     locked().at(16).read(N1, "").assert_violates(Property::Linearizable);
 }
+
+#[test]
+fn a_write_that_may_have_run_can_show_and_a_refused_one_never() {
+    for kind in [Kind::List, Kind::Counter] {
+        let found_after = |outcome| {
+            let crashed = Story::of(DEFAULT).kind(kind).at(10).crash(&[N2]);
+            crashed.update(N1, "a").but(outcome).settle().read(N1, "a")
+        };
+        found_after(Outcome::Unknown).assert_allowed_by(Rule::Detection);
+        found_after(Outcome::NotExecuted).assert_violates(Property::RefusalIsFinal);
+    }
+}

@@ -10,9 +10,9 @@ use crate::incident::checks::check;
 use crate::incident::findings::{Findings, Property, Rule};
 use crate::incident::history::{
     DiskLoss, Found, History, Key, Links, NEVER, NodeState, Nodes, Operation, Outcome, Period, PlayedStep, Process,
-    Run, SetAside, Snapshot, Status, Task,
+    Run, Served, SetAside, Snapshot, Status, Task,
 };
-use crate::incident::script::{Kind, Script, Verb};
+use crate::incident::script::{Kind, Script, Verb, Way};
 use crate::incident::settings::Settings;
 
 pub(super) const N1: usize = 0;
@@ -180,6 +180,7 @@ impl Story {
             node.voters = if self.settings.has_majority_rule { members.len() } else { 0 };
             node.present = members.clone();
             node.ring = Some(self.history.rings.len());
+            node.public_ring = node.ring;
         }
         let holders = Vec::from_iter(members.iter().copied().take(2));
         self.history.rings.push(vec![holders; self.history.keys.len()]);
@@ -221,6 +222,15 @@ impl Story {
         let time = self.next_period();
         let problems = problems.iter().map(|kind| kind.to_string()).collect();
         self.history.statuses.push(Status { node: N1, time, summary: String::new(), problems, is_probe: true });
+        self
+    }
+
+    /// The front door lets the applications of these nodes handle the key, one after the other.
+    pub(super) fn serve(mut self, nodes: &[usize]) -> Self {
+        for node in nodes {
+            let at = self.next_period().start;
+            self.history.served.push(Served { node: *node, key: KEY, via: Way::FrontDoor, at });
+        }
         self
     }
 
@@ -285,6 +295,11 @@ impl Story {
 
     pub(super) fn fail(self, node: usize, outcome: Outcome) -> Self {
         self.answer(node, Verb::Update, None).amend(|update| update.outcome = outcome)
+    }
+
+    /// The last operation has had this outcome instead.
+    pub(super) fn but(self, outcome: Outcome) -> Self {
+        self.amend(|operation| *operation = Operation { outcome, found: None, ..operation.clone() })
     }
 
     /// The simulator's own read fails.

@@ -1,0 +1,64 @@
+//! Under the majority rule, two nodes do not take turns at a key of a service, a router or the front door.
+//!
+//! A key may move away and back. So a node's request counts only between two of another node that has claimed the key all the while.
+
+use std::time::Duration;
+
+use swimring_membership::ordered::OrderedMap;
+
+use super::circumstances::Circumstances;
+use super::work::rule_of_sides;
+use crate::incident::findings::{Findings, Property, Rule};
+use crate::incident::history::{Period, Served, Snapshot};
+
+/// Gossip between members that reach each other takes at most 300 ms, and a request may already be on its way.
+const HANDOVER_MAX: Duration = Duration::from_millis(500);
+
+pub(super) fn check(run: &Circumstances<'_>, findings: &mut Findings) {
+    let mut by_key = OrderedMap::<_, Vec<Served>>::new();
+    for served in &run.history.served {
+        by_key.entry((served.key, served.via)).or_default().push(*served);
+    }
+    for ((key, _), requests) in &mut by_key {
+        // The nodes take their steps one after the other.
+        requests.sort_by_key(|served| served.at);
+        for node in run.history.all_nodes() {
+            let claims = run.history.periods(|now| is_claiming(run, now, node, *key));
+            for (claim, _) in claims.iter().filter(|(_, is_claiming)| *is_claiming) {
+                check_claim(run, node, during(requests, claim), findings);
+            }
+        }
+    }
+}
+
+fn is_claiming(run: &Circumstances<'_>, now: &Snapshot, node: usize, key: usize) -> bool {
+    let state = &now.nodes[node];
+    let owner = state.public_ring.and_then(|ring| run.history.rings[ring][key].first());
+    state.is_ready && !state.process.is_stalled() && owner == Some(&node)
+}
+
+fn during<'a>(requests: &'a [Served], period: &Period) -> &'a [Served] {
+    let first = requests.partition_point(|served| served.at < period.start);
+    let end = requests.partition_point(|served| served.at < period.end);
+    &requests[first..end.max(first)]
+}
+
+/// Judges the requests for one key from a time in which `owner` has claimed it.
+fn check_claim(run: &Circumstances<'_>, owner: usize, requests: &[Served], findings: &mut Findings) {
+    let is_own = |served: &Served| served.node == owner;
+    let Some((first, last)) = requests.iter().position(is_own).zip(requests.iter().rposition(is_own)) else { return };
+    findings.pass(Property::OneOwner);
+    let of_rivals = Vec::from_iter(requests[first..last].iter().filter(|served| !is_own(served)));
+    for together in of_rivals.chunk_by(|one, next| next.at <= one.at + 2 * HANDOVER_MAX) {
+        let Served { node, key, via, at } = *together[0];
+        let overlap = at..together[together.len() - 1].at;
+        let is_brief = overlap.end - overlap.start <= HANDOVER_MAX;
+        let rule = is_brief.then_some(Rule::Handover).or_else(|| rule_of_sides(run, &overlap));
+        findings.classify(Property::OneOwner, at, rule, || {
+            let [owner, rival] = [owner, node].map(|node| run.history.name(node));
+            let key = &run.history.keys[key].name;
+            let took = (overlap.end - overlap.start).as_secs_f64();
+            format!("{owner} and {rival} take turns at {key} for {took:.1} s, via={}", via.word())
+        });
+    }
+}

@@ -1,0 +1,31 @@
+//! Who may serve a key of a service, a router or the front door.
+
+use super::*;
+
+/// The first node still claims the key, and so does the second.
+fn two_claims(mode: &str) -> Story {
+    Story::of(mode).at(10).serve_alone(&[N2, N3])
+}
+
+#[test]
+fn two_nodes_take_turns_at_a_key_only_while_the_news_of_a_change_spreads() {
+    two_claims(MAJORITY).serve(&[N1, N2].repeat(3)).assert_allowed_by(Rule::Handover);
+    two_claims(MAJORITY).serve(&[N1, N2].repeat(6)).assert_violates(Property::OneOwner);
+    assert!(two_claims(DEFAULT).serve(&[N1, N2].repeat(6)).findings().violations.is_empty());
+}
+
+#[test]
+fn a_key_may_move_away_and_back() {
+    let away = |story: Story| story.serve(&[N2; 10]).settle().serve(&[N1]);
+    let served = || two_claims(MAJORITY).serve(&[N1]);
+    assert!(away(served().change(&[N1], |node| node.is_ready = false)).findings().violations.is_empty());
+    away(served()).assert_violates(Property::OneOwner);
+}
+
+#[test]
+fn a_minority_serves_no_key_after_its_lease() {
+    let cut = || Story::of(MAJORITY).at(10).cut(&[N3]).serve_alone(HOLDERS);
+    let stop = |story: Story| story.change(&[N3], |node| node.is_ready = false);
+    assert!(stop(cut().at(13).serve(&[N3])).at(20).findings().violations.is_empty());
+    stop(cut()).at(15).serve(&[N3]).at(20).assert_violates(Property::MinorityRefuses);
+}
