@@ -9,6 +9,7 @@ use super::settings::Settings;
 mod availability;
 mod circumstances;
 mod detection;
+mod full_stores;
 mod limits;
 mod linearizable;
 mod loss_rules;

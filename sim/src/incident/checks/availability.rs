@@ -2,11 +2,9 @@
 
 use super::circumstances::{Circumstances, Phase, is_serving};
 use super::detection::{self, Change};
-use super::{limits, slow_disks};
+use super::{full_stores, limits, slow_disks};
 use crate::incident::findings::{Findings, Property, Rule};
-use crate::incident::history::{
-    Links, NodeState, Nodes, Operation, Outcome, Period, Process, Snapshot, Volume, overlap,
-};
+use crate::incident::history::{Links, NodeState, Nodes, Operation, Outcome, Process, Snapshot, Volume, overlap};
 use crate::incident::script::Verb;
 
 /// Returns the failures that a rule allows.
@@ -89,7 +87,9 @@ fn rule_for(run: &Circumstances<'_>, changes: &[Change], operation: &Operation) 
     let is_alone =
         |phase: &Phase| overlap(&phase.period, &operation.time) && phase.sides().contains(&[operation.node].into());
     match operation.outcome {
-        Outcome::Full => run.settings.has_small_stores.then_some(Rule::StoreFull),
+        Outcome::Full => {
+            full_stores::has_full_holder(run, operation, &operation.time_in_flight()).then_some(Rule::StoreFull)
+        }
         Outcome::MayBeMissing if operation.is_in_gap => Some(Rule::Gap),
         _ if is_job_in_gap(run, operation) => Some(Rule::Gap),
         _ if at_some_time(lacks_readiness) => Some(Rule::NotReady),
@@ -173,7 +173,7 @@ fn check_recovery(run: &Circumstances<'_>, phase: &Phase, findings: &mut Finding
     let may_wait = intact != members && (awaits_majority || awaits_files) || awaits_volumes || is_off;
     let of_slow_disk = slow_disks::may_withhold_keys(run, &(due..due)).then_some(Rule::SlowDisk);
     let rule = may_wait.then_some(Rule::AwaitsMembers).or(of_slow_disk);
-    let rule = rule.or(may_lack_room(run, last, &phase.period).then_some(Rule::StoreFull));
+    let rule = rule.or(full_stores::may_stay_unsettled(run, last).then_some(Rule::StoreFull));
     findings.classify(Property::Recovers, due, rule, || {
         let unready = last.nodes_with(|node| node.process.exists() && !is_serving(node)).len();
         format!(
@@ -181,17 +181,6 @@ fn check_recovery(run: &Circumstances<'_>, phase: &Phase, findings: &mut Finding
             run.settings.recovery().as_secs()
         )
     });
-}
-
-/// In the default mode, full stores refuse replicas, so the owners never finish copying. All nodes still have to serve.
-fn may_lack_room(run: &Circumstances<'_>, last: &Snapshot, period: &Period) -> bool {
-    let is_refused = |operation: &Operation| operation.outcome == Outcome::Full && overlap(&operation.time, period);
-    let running = last.nodes_with(|node| node.process.exists());
-    // A node that leaves waits for the replicas of its values.
-    let serves = |node: &NodeState| node.process == Process::Leaving || is_serving(node) && node.present == running;
-    let all_serve = running.iter().all(|node| serves(&last.nodes[*node]));
-    let may_refuse = run.settings.has_small_stores && !run.settings.has_majority_rule;
-    may_refuse && all_serve && run.history.operations.iter().any(is_refused)
 }
 
 /// Whether the real cluster has given the vote of a node to a state directory that its volume later hides.

@@ -2,15 +2,11 @@
 
 use std::time::Duration;
 
-use swimring::Eviction;
-
 use super::circumstances::{Circumstances, is_serving};
-use super::{limits, rollbacks, slow_disks};
+use super::{full_stores, limits, rollbacks, slow_disks};
 use crate::incident::anomalies::{CLOCK_SKEW, Miss};
 use crate::incident::findings::Rule;
-use crate::incident::history::{
-    DiskLoss, NEVER, Nodes, Operation, Outcome, Period, Process, SetAside, Snapshot, overlap,
-};
+use crate::incident::history::{DiskLoss, NEVER, Nodes, Operation, Period, Process, SetAside, Snapshot, overlap};
 use crate::incident::script::{Kind, Verb};
 use crate::incident::settings::lifetime;
 
@@ -59,16 +55,39 @@ impl<'a> Case<'a> {
             .or_else(|| self.rule_of_refused_replicas())
     }
 
-    /// A value may lack its replicas until the cluster has settled. So it is gone with any of its holders.
     fn rule_of_refused_replicas(&self) -> Option<Rule> {
-        let run = self.run;
-        let is_full = run.history.operations.iter().any(|operation| operation.outcome == Outcome::Full);
-        let has_all_replicas = |now: &Snapshot| now.is_settled && now.nodes.iter().all(|node| !node.has_gap);
-        let mut later = run.history.during(&self.period).iter().filter(|now| now.at > self.write.time.end);
-        let copied_at = later.find(|now| has_all_replicas(now)).map_or(self.period.end, |now| now.at);
-        let uncopied = self.period.start..copied_at;
-        let has_lost_holder = run.ends_in(&uncopied).next().is_some() || run.splits_in(&uncopied).next().is_some();
-        (run.settings.has_small_stores && is_full && has_lost_holder).then_some(Rule::StoreFull)
+        let is_lost = full_stores::has_lost_only_holder(self.run, self.key, self.write, self.period.end);
+        (is_lost && !self.is_overwritten_value_of_cache()).then_some(Rule::StoreFull)
+    }
+
+    /// Whether a key that may be evicted shows a value from before the write. An eviction leaves nothing of that.
+    pub(super) fn is_overwritten_value_of_cache(&self) -> bool {
+        let first = self.reader.found_writes().and_then(<[usize]>::first);
+        let is_older = |first: &usize| {
+            let first = &self.run.history.operations[*first];
+            first.is_done() && first.time.end < self.write.time.start
+        };
+        full_stores::is_evictable(self.run, self.kind) && first.is_some_and(is_older)
+    }
+
+    fn rule_of_evictions(&self) -> Option<Rule> {
+        if !self.reader.is_done() || !full_stores::may_evict(self.run, self.kind, self.write, &self.unseen) {
+            return None;
+        }
+        if !self.is_overwritten_value_of_cache() {
+            return Some(Rule::Evicted);
+        }
+        // A node that was unreachable keeps its value, and an eviction leaves only a brief tombstone.
+        let has_missed_eviction = self.run.has_two_sides(&self.period)
+            || !self.run.settings.has_majority_rule && self.run.settings.saves && self.has_returned_with_files();
+        has_missed_eviction.then_some(Rule::EvictedReturns)
+    }
+
+    fn has_returned_with_files(&self) -> bool {
+        let is_down =
+            |node: usize| self.run.around(&self.period).iter().any(|now| now.nodes[node].process == Process::Crashed);
+        let at_read = self.run.around(&self.reader.time);
+        at_read.iter().flat_map(|now| now.nodes_with(|node| node.process.exists())).any(is_down)
     }
 
     fn rule_of_new_seeds(&self) -> Option<Rule> {
@@ -176,13 +195,8 @@ impl<'a> Case<'a> {
     }
 
     fn rule_of_operators(&self) -> Option<Rule> {
-        let may_be_evicted = match self.run.settings.eviction {
-            Eviction::None => false,
-            Eviction::VolatileLru | Eviction::VolatileTtl => lifetime(self.kind).is_some(),
-            _ => true,
-        };
-        if may_be_evicted && self.run.settings.has_small_stores {
-            return Some(Rule::StoreFull);
+        if let Some(rule) = self.rule_of_evictions() {
+            return Some(rule);
         }
         if lifetime(self.kind).is_some() && self.run.has_restarted_with_wrong_clocks(&self.period) {
             return Some(Rule::WrongClocks);

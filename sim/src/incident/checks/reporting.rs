@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::circumstances::{Circumstances, Phase};
 use super::values::Judged;
-use super::{limits, slow_disks};
+use super::{full_stores, limits, slow_disks};
 use crate::incident::anomalies::SNAPSHOT_DELAY;
 use crate::incident::findings::{Findings, Property, Rule};
 use crate::incident::history::{Operation, Period, SetAside, Snapshot, Status, overlap};
@@ -112,7 +112,7 @@ impl Aftermath<'_> {
         let Some((loss, status)) = judged.iter().find(is_loss).zip(self.status()) else { return };
         // A full store keeps its outdated replica. If that wins a merge, the write is gone before its holders are.
         let may_have_lost_merge =
-            self.run.settings.has_small_stores && self.run.splits_in(self.episode).next().is_some();
+            full_stores::has_full_node(self.run, self.episode) && self.run.splits_in(self.episode).next().is_some();
         let tells = |kind: &String| ABOUT_VALUES.contains(&&**kind) || may_have_lost_merge && kind == ABOUT_MERGES;
         if status.problems.iter().any(tells) {
             return findings.pass(Property::StatusTells);

@@ -6,6 +6,7 @@ use crate::incident::history::{Outcome, Task};
 
 mod disks;
 mod episodes;
+mod full_stores;
 mod limits;
 mod owners;
 mod rules;

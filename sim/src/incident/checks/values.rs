@@ -4,11 +4,12 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::circumstances::Circumstances;
+use super::full_stores;
 use super::linearizable::{self, Search};
 use super::loss_rules::Case;
 use crate::incident::anomalies::{EXPIRY_MARGIN, Miss, is_acknowledged_write};
 use crate::incident::findings::{Findings, Property, Rule};
-use crate::incident::history::{Found, Operation, Outcome, overlap};
+use crate::incident::history::{Found, Operation, overlap};
 use crate::incident::script::{Kind, Verb};
 use crate::incident::settings::lifetime;
 
@@ -72,6 +73,7 @@ fn classify(run: &Circumstances<'_>, &Judged { miss, rule }: &Judged, findings: 
     let property = match case.kind {
         _ if !case.reader.is_done() => Property::Reachable,
         _ if rule.is_none() && case.sides_without_past().any(|has_restarted| !has_restarted) => Property::OneCluster,
+        _ if case.is_overwritten_value_of_cache() => Property::NoOverwrittenValue,
         Kind::Lock if run.settings.has_majority_rule && case.reader.verb == Verb::Update => Property::LockIsExclusive,
         _ if run.settings.has_majority_rule => Property::Linearizable,
         _ if !miss.is_loss => Property::ReadsAreFresh,
@@ -101,6 +103,9 @@ fn check_contents(run: &Circumstances<'_>, key: usize, kind: Kind, findings: &mu
         }
         if operation.found.is_some() && !operation.is_stale {
             findings.pass(Property::ReadsAreFresh);
+            if full_stores::is_evictable(run, kind) {
+                findings.pass(Property::NoOverwrittenValue);
+            }
         }
         match &operation.found {
             Some(Found::HalfOf(write)) => {
@@ -161,22 +166,22 @@ fn check_expiry(run: &Circumstances<'_>, reader: usize, write: usize, lifetime: 
 /// The accounts of a transfer are merged, damaged and evicted one by one.
 fn rule_for_half(run: &Circumstances<'_>, key: usize, transfer: usize, reader: &Operation) -> Option<Rule> {
     let write = &run.history.operations[transfer];
-    let is_refused = |other: &Operation| {
-        other.outcome == Outcome::Full && overlap(&other.time, &(write.time.start..reader.time.end))
-    };
-    let is_full =
-        run.settings.eviction != swimring::Eviction::None || run.operations_of(key).any(|(_, other)| is_refused(other));
-    let of_full_store = (is_full && run.settings.has_small_stores).then_some(Rule::StoreFull);
+    // The reply to the transaction itself shows that it has run in part.
+    if write == reader {
+        return None;
+    }
+    let since_write = write.time.start..reader.time.end;
+    let of_eviction = full_stores::may_evict(run, Kind::Transfer, write, &since_write).then_some(Rule::Evicted);
     let unread = run.since_settled_read(key, reader);
     if run.has_second_cluster(&(unread.start.max(write.time.start)..unread.end)) {
         return Some(Rule::NewSeeds);
     }
     // A job and its data have different holders, so a rollback may undo only one of them.
-    if run.only_key(reader).is_none() && run.may_roll_back(&(write.time.start..reader.time.end)) {
+    if run.only_key(reader).is_none() && run.may_roll_back(&since_write) {
         return Some(Rule::SetAside);
     }
     if run.settings.has_majority_rule || run.is_settled(&unread) {
-        return of_full_store;
+        return of_eviction;
     }
     // A gap can outlast the episode that has opened it.
     let since = run.last_whole_before(write.time.start);
@@ -186,7 +191,7 @@ fn rule_for_half(run: &Circumstances<'_>, key: usize, transfer: usize, reader: &
     } else if !run.lost_holders(&(since..reader.time.end), key).is_empty() {
         Some(Rule::GapWrite)
     } else {
-        of_full_store
+        of_eviction
     }
 }
 
@@ -226,6 +231,10 @@ fn rule_for_disorder(run: &Circumstances<'_>, key: usize, operation: &Operation)
     let period = run.since_settled_read(key, operation);
     if let Some(rule) = run.rule_of_second_history(&period) {
         return Some(rule);
+    }
+    let kind = run.history.keys[key].kind;
+    if kind.is_some_and(|kind| full_stores::may_evict(run, kind, operation, &period)) {
+        return Some(Rule::Evicted);
     }
     let has_lost_files =
         |holder: usize| run.history.disk_losses.iter().any(|loss| loss.node == holder && period.contains(&loss.at));

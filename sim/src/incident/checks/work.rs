@@ -1,6 +1,7 @@
 //! Shards, tasks for keys, jobs, effects and messages run, and run once.
 
 use super::circumstances::Circumstances;
+use super::full_stores;
 use crate::incident::application::inbox_of;
 use crate::incident::findings::{Findings, Property, Rule};
 use crate::incident::history::{Operation, Period, Run, Task};
@@ -109,8 +110,9 @@ fn rule_for_message(run: &Circumstances<'_>, keys: [usize; 2], write: &Operation
     // A gap can outlast the episode that has opened it.
     let since_whole = run.last_whole_before(since.start)..since.end;
     let has_lost_holders = keys.iter().any(|key| !run.lost_holders(&since_whole, *key).is_empty());
+    let may_be_evicted = full_stores::is_evictable(run, Kind::Order) && full_stores::has_full_node(run, &since);
     rule_of_sides(run, &since)
         .or(has_lost_holders.then_some(Rule::HoldersLost))
         .or(run.rule_of_second_history(&since))
-        .or(run.settings.has_small_stores.then_some(Rule::StoreFull))
+        .or(may_be_evicted.then_some(Rule::Evicted))
 }

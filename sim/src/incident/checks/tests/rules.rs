@@ -50,12 +50,6 @@ fn a_poor_link_fails_no_call_between_other_nodes() {
 }
 
 #[test]
-fn only_a_store_with_lowered_limits_is_full() {
-    Story::of("nodes 3 ; options --max-entries 1000").fail(N1, Outcome::Full).assert_allowed_by(Rule::StoreFull);
-    Story::of(DEFAULT).fail(N1, Outcome::Full).assert_violates(Property::Serves);
-}
-
-#[test]
 fn a_key_is_absent_or_refused_only_in_a_reported_gap() {
     let absent = || Story::of(DEFAULT).update(N1, "a").at(10).partition(HOLDERS, &[N3]).read(N3, "");
     absent().in_gap().assert_allowed_by(Rule::Gap);
@@ -110,7 +104,7 @@ fn a_value_is_lost_only_with_all_its_holders_at_once_and_the_status_says_so() {
 #[test]
 fn with_full_stores_a_lost_merge_is_forgotten_only_if_a_node_had_counted_it() {
     let lost_after_counting = |keys| {
-        let written = Story::of("nodes 3 ; options --memory 256KiB").update(N1, "a").at(10);
+        let written = Story::of("nodes 3 ; options --memory 256KiB").fill(ALL).update(N1, "a").at(10);
         let merged = written.partition(&[N1], &[N2, N3]).update(N2, "ab").count_lost_writes(keys);
         merged.restart(HOLDERS).at(20).read(N3, "").status(&[])
     };

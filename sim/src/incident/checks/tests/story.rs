@@ -171,6 +171,14 @@ impl Story {
         self.observe(true)
     }
 
+    /// In a settled cluster.
+    pub(super) fn fill(mut self, nodes: &[usize]) -> Self {
+        for node in nodes {
+            self.cluster.nodes[*node].is_nearly_full = true;
+        }
+        self.observe(true)
+    }
+
     fn agree(&mut self, members: &Nodes) {
         for member in members {
             let node = &mut self.cluster.nodes[*member];
@@ -287,6 +295,17 @@ impl Story {
     pub(super) fn order(self, node: usize, new_value: &str) -> Self {
         let effect = Task::Effect(self.history.operations.len());
         self.update(node, new_value).begin(node, effect)
+    }
+
+    pub(super) fn put(mut self, node: usize, write: char) -> Self {
+        self.writes.insert(write, self.history.operations.len());
+        self.answer(node, Verb::Put, None)
+    }
+
+    /// A full store refuses only the second write of a transaction.
+    pub(super) fn tear(self, node: usize) -> Self {
+        let found = Found::HalfOf(self.history.operations.len());
+        self.answer(node, Verb::Update, Some(found)).amend(|update| update.outcome = Outcome::Full)
     }
 
     pub(super) fn delete(self, node: usize) -> Self {

@@ -1,0 +1,79 @@
+//! What a full store may cost, and what it may not.
+
+use super::*;
+use crate::incident::history::Process;
+use crate::incident::script::Kind;
+
+const SMALL: &str = "nodes 3 ; options --memory 256KiB";
+
+fn cache(policy: &str, kind: Kind) -> Story {
+    Story::of(&format!("{SMALL} --eviction {policy}")).kind(kind)
+}
+
+#[test]
+fn only_a_full_holder_refuses_a_write() {
+    Story::of(SMALL).fill(&[N2]).fail(N1, Outcome::Full).assert_allowed_by(Rule::StoreFull);
+    Story::of(SMALL).fill(&[N3]).fail(N1, Outcome::Full).assert_violates(Property::Serves);
+    Story::of(SMALL).fail(N1, Outcome::Full).assert_violates(Property::Serves);
+}
+
+#[test]
+fn a_cluster_that_lacks_replicas_stays_unsettled_only_while_it_is_full_and_serves() {
+    let crashed = |story: Story| story.at(10).crash(&[N3]).serve_alone(HOLDERS).at(100);
+    crashed(Story::of(SMALL).fill(ALL)).assert_allowed_by(Rule::StoreFull);
+    crashed(Story::of(SMALL)).assert_violates(Property::Recovers);
+    crashed(Story::of(&format!("{SMALL} --majority --expect 3")).fill(ALL)).assert_violates(Property::Recovers);
+}
+
+#[test]
+fn a_full_cluster_lets_a_node_leave() {
+    let leaving = || Story::of(SMALL).fill(ALL).at(10).change(&[N3], |node| node.process = Process::Leaving);
+    assert!(leaving().at(40).leave(&[N3]).settle().findings().violations.is_empty());
+    leaving().at(739).leave(&[N3]).settle().assert_violates(Property::ShutdownEnds);
+}
+
+#[test]
+fn only_a_write_that_needs_no_memory_may_lack_its_replica_and_only_the_loss_of_a_holder_loses_it() {
+    let unsettled = || Story::of(SMALL).kind(Kind::Register).fill(ALL).put(N1, 'a').change(&[], |_| {});
+    let read_after = |story: Story, node| story.at(10).restart(&[node]).at(20).read(N2, "a");
+    read_after(unsettled().put(N1, 'b'), N1).assert_allowed_by(Rule::StoreFull);
+    read_after(unsettled().put(N1, 'b'), N3).assert_violates(Property::ValueSurvives);
+    read_after(unsettled().update(N1, "ab"), N1).assert_violates(Property::ValueSurvives);
+    let left = unsettled().put(N1, 'b').at(10).leave(&[N1]).settle().at(20);
+    left.read(N2, "a").assert_violates(Property::ValueSurvives);
+}
+
+#[test]
+fn a_cache_forgets_only_what_its_policy_may_evict_and_only_when_it_is_full() {
+    let forgotten = |story: Story| story.put(N1, 'a').read(N1, "");
+    forgotten(cache("volatile-lru", Kind::Page).fill(ALL)).assert_allowed_by(Rule::Evicted);
+    forgotten(cache("allkeys-lru", Kind::Register).fill(ALL)).assert_allowed_by(Rule::Evicted);
+    forgotten(cache("volatile-lru", Kind::Register).fill(ALL)).assert_violates(Property::ValueSurvives);
+    forgotten(cache("volatile-lru", Kind::Page)).assert_violates(Property::ValueSurvives);
+}
+
+#[test]
+fn a_cache_returns_an_overwritten_value_only_from_a_node_that_has_missed_its_eviction() {
+    let overwritten = || cache("allkeys-lru", Kind::Page).fill(ALL).put(N1, 'a').put(N1, 'b').at(10);
+    overwritten().read(N1, "a").assert_violates(Property::NoOverwrittenValue);
+    overwritten().leave(&[N1]).settle().at(20).read(N2, "a").assert_violates(Property::NoOverwrittenValue);
+    overwritten().crash(&[N1]).settle().at(20).read(N2, "a").assert_violates(Property::NoOverwrittenValue);
+
+    let apart = cache("allkeys-lru", Kind::Page).fill(ALL).put(N1, 'a').at(10).cut(&[N2]).put(N1, 'b');
+    apart.settle().at(20).read(N1, "a").assert_allowed_by(Rule::EvictedReturns);
+}
+
+#[test]
+fn a_full_store_tears_no_transaction_but_a_cache_evicts_its_keys_one_by_one() {
+    let half_seen = |story: Story| story.fill(ALL).update(N1, "a").fail(N1, Outcome::Full).read_half_of(N1, 'a');
+    half_seen(cache("allkeys-lru", Kind::Transfer)).assert_allowed_by(Rule::Evicted);
+    half_seen(Story::of(SMALL).kind(Kind::Transfer)).assert_violates(Property::Atomic);
+    cache("allkeys-lru", Kind::Transfer).fill(ALL).tear(N1).assert_violates(Property::Atomic);
+}
+
+#[test]
+fn a_full_store_loses_no_message() {
+    let lost = |story: Story| story.fill(ALL).order(N1, "a").read(N1, "a").read_inbox(N1, "");
+    lost(cache("allkeys-lru", Kind::Order)).assert_allowed_by(Rule::Evicted);
+    lost(Story::of(SMALL).kind(Kind::Order)).assert_violates(Property::MessageArrives);
+}
