@@ -4,7 +4,7 @@ use super::circumstances::{Circumstances, Phase, is_serving};
 use super::detection::{self, Change};
 use super::{full_stores, limits, slow_disks};
 use crate::incident::findings::{Findings, Property, Rule};
-use crate::incident::history::{Links, NodeState, Nodes, Operation, Outcome, Process, Snapshot, Volume, overlap};
+use crate::incident::history::{Links, NodeState, Nodes, Operation, Outcome, Process, Snapshot, overlap};
 use crate::incident::script::Verb;
 
 /// Returns the failures that a rule allows.
@@ -162,7 +162,6 @@ fn check_recovery(run: &Circumstances<'_>, phase: &Phase, findings: &mut Finding
     let members = phase.nodes_with(|process| process != Process::Spare);
     let mut intact = phase.nodes_with(Process::exists);
     intact.retain(|node| run.history.disk_losses.iter().all(|loss| loss.node != *node));
-    intact.retain(|node| !has_voted_without_volume(run, *node));
     let votes = last.nodes_with(|node| node.has_vote).len();
     let voters = last.nodes.iter().map(|node| node.voters).max().unwrap_or_default();
     let has_rule_anywhere = run.settings.has_majority_rule || voters > 0;
@@ -181,13 +180,6 @@ fn check_recovery(run: &Circumstances<'_>, phase: &Phase, findings: &mut Finding
             run.settings.recovery().as_secs()
         )
     });
-}
-
-/// Whether the real cluster has given the vote of a node to a state directory that its volume later hides.
-fn has_voted_without_volume(run: &Circumstances<'_>, node: usize) -> bool {
-    let real_era = run.history.snapshots[0].nodes.iter().find_map(|node| node.era);
-    let mut states = run.history.snapshots.iter().map(|now| &now.nodes[node]);
-    states.any(|state| state.volume == Volume::Absent && state.has_vote && state.era == real_era)
 }
 
 fn check_gaps_close(run: &Circumstances<'_>, findings: &mut Findings) {

@@ -181,7 +181,7 @@ impl<'a> Circumstances<'a> {
     pub(super) fn rule_of_second_history(&self, period: &Period) -> Option<Rule> {
         if self.has_second_cluster(period) {
             Some(Rule::NewSeeds)
-        } else if self.has_interim_cluster(period) {
+        } else if self.has_interim_cluster(period) && !self.settings.has_majority_rule {
             Some(Rule::LateVolumes)
         } else {
             (self.sets_files_aside() && self.may_roll_back(period)).then_some(Rule::SetAside)

@@ -257,12 +257,17 @@ impl<'a> Case<'a> {
         (self.reader.is_in_gap && lacks_holder).then_some(Rule::Gap)
     }
 
-    /// An interim cluster lacks the real values, and its own writes give way. No write of the real cluster may be lost.
+    /// Without the majority rule, an interim cluster is like a side of a partition.
     fn rule_of_late_volumes(&self) -> Option<Rule> {
+        (!self.run.settings.has_majority_rule && self.is_due_to_interim_cluster()).then_some(Rule::LateVolumes)
+    }
+
+    /// An interim cluster lacks the real values, and its own writes give way. No write of the real cluster may be lost.
+    pub(super) fn is_due_to_interim_cluster(&self) -> bool {
         let is_only_hidden = !self.miss.is_loss && self.run.has_interim_cluster(&self.reader.time);
         let gives_way = self.run.has_interim_cluster(&self.write.time)
             && (!self.run.sets_files_aside() || self.is_set_aside() || self.is_on_no_present_disk());
-        (is_only_hidden || gives_way).then_some(Rule::LateVolumes)
+        is_only_hidden || gives_way
     }
 
     fn rule_of_rollbacks(&self) -> Option<Rule> {

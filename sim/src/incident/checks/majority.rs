@@ -83,7 +83,7 @@ pub(super) fn check(run: &Circumstances<'_>, findings: &mut Findings) {
         let second_cluster = run.second_clusters.iter().find(|second| overlap(second, &phase.period));
         let stopped_by = phase.period.start + STOPS_WITHIN + run.settings.drift_in(STOPS_WITHIN);
         let late = stopped_by..second_cluster.map_or(phase.period.end, |second| second.start);
-        if !late.is_empty() && !run.has_given_up_in_episode(&late) && !run.has_interim_cluster(&late) {
+        if !late.is_empty() && !run.has_given_up_in_episode(&late) {
             check_sides(run, phase, &late, findings);
         }
     }

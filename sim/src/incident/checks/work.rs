@@ -66,11 +66,12 @@ fn check_exclusive(run: &Circumstances<'_>, runs: &[&Run], findings: &mut Findin
 
 pub(super) fn rule_of_sides(run: &Circumstances<'_>, period: &Period) -> Option<Rule> {
     let has_given_up = run.has_given_up_in_episode(period);
+    let has_interim_side = run.has_interim_cluster(period) && !run.settings.has_majority_rule;
     run.has_two_sides(period)
         .then_some(Rule::BothSides)
         .or(has_given_up.then_some(Rule::GivenUp))
         .or(run.has_second_cluster(period).then_some(Rule::NewSeeds))
-        .or(run.has_interim_cluster(period).then_some(Rule::LateVolumes))
+        .or(has_interim_side.then_some(Rule::LateVolumes))
 }
 
 fn check_single(run: &Circumstances<'_>, runs: &[&Run], findings: &mut Findings) {
