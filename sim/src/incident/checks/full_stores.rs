@@ -62,20 +62,18 @@ pub(super) fn has_lost_only_holder(run: &Circumstances<'_>, key: usize, write: &
     let mut later = run.history.during(&(write.time.start..until)).iter().filter(|now| now.at > write.time.end);
     let copied_at = later.find(|now| has_all_replicas(now)).map_or(until, |now| now.at);
     let uncopied = write.time.start..copied_at;
-    let lost = absent_nodes(run, &uncopied);
-    let has_lost_holder = !lost.is_disjoint(&holders(run, key, &uncopied));
-    let may_lack_replicas = may_need_no_memory(run, key, write) || lost.len() > 1;
+    let lost = lost_nodes(run, &uncopied);
+    let has_partition = run.splits_in(&uncopied).next().is_some();
+    let has_lost_holder = has_partition || !lost.is_disjoint(&holders(run, key, &uncopied));
+    let is_second_loss = lost.len() + usize::from(has_partition) > 1;
+    let may_lack_replicas = may_need_no_memory(run, key, write) || is_second_loss;
     !run.settings.has_majority_rule && has_lost_holder && may_lack_replicas && has_full_node(run, &uncopied)
 }
 
-/// The nodes that have crashed, stalled or lacked a link in a period.
-pub(super) fn absent_nodes(run: &Circumstances<'_>, period: &Period) -> Nodes {
-    let is_absent = |now: &Snapshot| {
-        now.nodes_with(|node| {
-            node.process == Process::Crashed || node.process.is_stalled() || node.links != Default::default()
-        })
-    };
-    run.around(period).iter().flat_map(is_absent).chain(run.lost_in(period)).collect()
+/// The nodes that have crashed in a period, or were still down.
+fn lost_nodes(run: &Circumstances<'_>, period: &Period) -> Nodes {
+    let down = run.around(period).iter().flat_map(|now| now.nodes_with(|node| node.process == Process::Crashed));
+    down.chain(run.lost_in(period)).collect()
 }
 
 fn may_need_no_memory(run: &Circumstances<'_>, key: usize, write: &Operation) -> bool {
