@@ -25,10 +25,11 @@ pub(crate) struct Settings {
     /// Whether values change without an operation, through timers, jobs or messages.
     pub(super) has_hidden_writes: bool,
     pub(super) deadline: Duration,
-    /// How long after a change of the faults calls may fail.
+    /// How long after a change of the faults calls may fail at most, if a member has to be ejected.
     pub(super) detection: Duration,
-    /// Whether a single crash has to be over much sooner: in a small cluster of 0.1.5 or later in a LAN, whose
-    /// links and disks are not limited.
+    /// Whether other faults have to be over much sooner: in a small cluster in a LAN, whose links and disks are fast.
+    pub(super) is_small_lan: bool,
+    /// Whether all nodes run a release that removes a killed process at once.
     pub(super) has_quick_failover: bool,
     /// How long a node that hears nobody may wait before it continues alone.
     pub(super) isolation: Duration,
@@ -66,7 +67,7 @@ impl Settings {
             eviction: if self.eviction == Eviction::None { other.eviction } else { self.eviction },
             has_small_stores: self.has_small_stores || other.has_small_stores,
             detection: self.detection.max(other.detection),
-            has_quick_failover: self.has_quick_failover && other.has_quick_failover,
+            is_small_lan: self.is_small_lan && other.is_small_lan,
             isolation: self.isolation.max(other.isolation),
             ..self
         }
@@ -88,13 +89,11 @@ impl Settings {
                 || script.data.kinds.contains(&Kind::Order),
             deadline: script.data.deadline,
             detection,
-            has_quick_failover: options.preset != Preset::Wan
-                && script.nodes.len() <= SMALL_CLUSTER_MAX
-                && !script.has_sizes()
-                && script.oldest_release() > Release::Of014,
+            is_small_lan: options.preset != Preset::Wan && script.nodes.len() <= SMALL_CLUSTER_MAX && !is_slow(script),
+            has_quick_failover: script.oldest_release() > Release::Of014,
             isolation,
             rebalancing: transfer_time(script) * (1 + u32::from(options.copies)),
-            has_slow_links: script.bandwidth.link.is_some_and(|bytes_per_s| bytes_per_s < LINK_BYTES_PER_S_MIN),
+            has_slow_links: is_slow(script),
             drift_ppm: script.drift_ppm_max(),
             is_planned: script.has_sizes() && script.steps.iter().all(|step| step.action.is_planned()),
         }
@@ -102,7 +101,7 @@ impl Settings {
 
     pub(crate) fn of_version_1(preset: Preset, copies: u8) -> Self {
         let (detection, isolation) = waits_of(preset);
-        Self { copies, detection, isolation, has_quick_failover: false, ..Self::of(&Script::default()) }
+        Self { copies, detection, isolation, is_small_lan: false, ..Self::of(&Script::default()) }
     }
 
     /// How much longer or shorter a time can be if a node measures it.
@@ -114,6 +113,10 @@ impl Settings {
     pub(super) fn recovery(self) -> Duration {
         self.isolation + self.detection + self.rebalancing
     }
+}
+
+fn is_slow(script: &Script) -> bool {
+    script.bandwidth.link.is_some_and(|bytes_per_s| bytes_per_s < LINK_BYTES_PER_S_MIN)
 }
 
 fn transfer_time(script: &Script) -> Duration {

@@ -4,19 +4,28 @@ use std::time::Duration;
 
 use super::circumstances::{Circumstances, Phase};
 use crate::incident::anomalies::SNAPSHOT_DELAY;
-use crate::incident::history::{NodeState, Operation, Period, Process, overlap};
+use crate::incident::history::{NodeState, Nodes, Operation, Period, Process, overlap};
 use crate::incident::script::ProcessAction;
 
-/// How long a single failure may affect keys. Both include the time until an idle cluster probes the node.
+/// How long a single fault may affect keys. Both include the time until an idle cluster probes the node.
 const AFTER_KILL: Duration = Duration::from_secs(2);
-const AFTER_VANISHING: Duration = Duration::from_secs(5);
+const AFTER_SILENCE: Duration = Duration::from_secs(5);
+/// The manual's slowest cases, in which several faults overlap, take about 9 s.
+const AFTER_SEVERAL: Duration = Duration::from_secs(10);
 
 /// A fault has begun or ended.
 pub(super) struct Change {
     /// From then until all nodes must have dealt with it.
     pub(super) period: Period,
-    /// The node that has crashed or restarted, if nothing else was wrong. `None`: any key may be affected.
-    only_node: Option<usize>,
+    reach: Reach,
+}
+
+/// Which operations a change may affect.
+#[derive(Copy, Clone, PartialEq, Eq)]
+enum Reach {
+    /// Those that need a node or a link with a fault.
+    Faulty,
+    All,
 }
 
 /// In a cluster without faults, joins and leaves are no changes.
@@ -24,30 +33,48 @@ pub(super) fn changes(run: &Circumstances<'_>) -> Vec<Change> {
     let crashed = |phase: &Phase| phase.nodes_with(|process| process == Process::Crashed);
     let mut changes = Vec::new();
     for (before, after) in run.phases.iter().zip(&run.phases[1..]) {
-        let at = after.period.start;
         let nodes = &crashed(before) ^ &crashed(after);
-        if let Some(&node) = nodes.first().filter(|node| is_single_failure(run, at, **node)) {
-            let detection = if has_refusing_host(run, at, node) { AFTER_KILL } else { AFTER_VANISHING };
-            changes.push(Change { period: at..at + detection, only_node: Some(node) });
-        } else if before.has_faults() || after.has_faults() || !nodes.is_empty() {
-            changes.push(Change { period: at..at + run.settings.detection, only_node: None });
+        if before.has_faults() || after.has_faults() || !nodes.is_empty() {
+            changes.push(change_at(run, after.period.start, &nodes));
         }
     }
     changes
 }
 
-/// Whether nothing happens to any other node, or to a link, until the cluster has settled again.
-fn is_single_failure(run: &Circumstances<'_>, at: Duration, node: usize) -> bool {
+/// `crashed`: the nodes that have crashed or restarted just then.
+fn change_at(run: &Circumstances<'_>, at: Duration, crashed: &Nodes) -> Change {
     let episode = run.with_episodes(&(at.saturating_sub(SNAPSHOT_DELAY)..at + SNAPSHOT_DELAY));
-    let is_calm = |phase: &Phase| {
-        let troubled = phase.nodes_with(|process| !matches!(process, Process::Running | Process::Spare));
-        !phase.has_faults() && troubled.iter().all(|troubled| *troubled == node)
-    };
-    // Without epochs, values wait for the lease of the majority rule.
+    let phases = Vec::from_iter(run.phases.iter().filter(|phase| overlap(&phase.period, &episode)));
+    let lasting = |time: Duration, reach| Change { period: at..at + time + run.settings.drift_in(time), reach };
+    if !run.settings.is_small_lan || phases.iter().any(|phase| needs_ejection(phase)) {
+        return lasting(run.settings.detection, Reach::All);
+    }
+    if !is_single_fault(&phases) || awaits_leases(run, &episode) {
+        return lasting(AFTER_SEVERAL, Reach::All);
+    }
+    let is_refused = crashed.first().is_some_and(|node| has_refusing_host(run, at, *node));
+    lasting(if is_refused && run.settings.has_quick_failover { AFTER_KILL } else { AFTER_SILENCE }, Reach::Faulty)
+}
+
+/// Whether a member answers gossip, but may serve no calls.
+fn needs_ejection(phase: &Phase) -> bool {
+    phase.nodes.iter().any(|(process, links)| {
+        *process == Process::Stuck || !links.poor.is_empty() || !links.without_calls.is_subset(&links.without_gossip)
+    })
+}
+
+/// Whether an episode has nothing but one partition, or the trouble of one node.
+fn is_single_fault(phases: &[&Phase]) -> bool {
+    let is_troubled = |process| !matches!(process, Process::Running | Process::Spare);
+    let troubled: Nodes = phases.iter().flat_map(|phase| phase.nodes_with(is_troubled)).collect();
+    let partitions = phases.iter().filter(|phase| phase.nodes.iter().any(|(_, links)| *links != Default::default()));
+    troubled.len() + partitions.count() <= 1
+}
+
+/// Without epochs, values wait for the lease of the majority rule.
+fn awaits_leases(run: &Circumstances<'_>, episode: &Period) -> bool {
     let awaits_lease = |node: &NodeState| node.is_ready && node.voters > 0 && node.era.is_none();
-    run.settings.has_quick_failover
-        && run.phases.iter().filter(|phase| overlap(&phase.period, &episode)).all(is_calm)
-        && !run.around(&episode).iter().flat_map(|now| &now.nodes).any(awaits_lease)
+    run.around(episode).iter().flat_map(|now| &now.nodes).any(awaits_lease)
 }
 
 /// Whether the node was killed at this time, and no firewall has taught the others to ignore ICMP.
@@ -60,10 +87,20 @@ fn has_refusing_host(run: &Circumstances<'_>, at: Duration, node: usize) -> bool
 
 impl Change {
     pub(super) fn affects(&self, run: &Circumstances<'_>, operation: &Operation) -> bool {
-        let holds_key = |(node, key)| {
-            let since_before = self.period.start.saturating_sub(SNAPSHOT_DELAY)..self.period.end;
-            operation.node == node || run.holders_in(&since_before, key).iter().any(|holders| holders.contains(&node))
+        overlap(&self.period, &operation.time) && (self.reach == Reach::All || self.is_in_the_way(run, operation))
+    }
+
+    /// Whether the caller or a holder of the key has had a fault, or a link between two of them.
+    fn is_in_the_way(&self, run: &Circumstances<'_>, operation: &Operation) -> bool {
+        let Some(key) = run.only_key(operation) else { return true };
+        let since_before = self.period.start.saturating_sub(SNAPSHOT_DELAY)..self.period.end;
+        let holders = run.holders_in(&since_before, key).into_iter().flatten().copied();
+        let needed: Nodes = holders.chain([operation.node]).collect();
+        let is_faulty = |phase: &Phase, node: usize| {
+            let (process, links) = &phase.nodes[node];
+            *process != Process::Running || !links.without_gossip.is_disjoint(&needed)
         };
-        overlap(&self.period, &operation.time) && self.only_node.zip(run.only_key(operation)).is_none_or(holds_key)
+        let mut phases = run.phases.iter().filter(|phase| overlap(&phase.period, &since_before));
+        phases.any(|phase| needed.iter().any(|node| is_faulty(phase, *node)))
     }
 }

@@ -1,6 +1,7 @@
 //! What each rule allows, and where it ends.
 
 use super::*;
+use crate::incident::history::Process;
 use crate::incident::script::Kind;
 use crate::incident::verdicts::Promise;
 
@@ -13,10 +14,26 @@ fn a_single_crash_excuses_only_its_own_keys_and_only_for_five_seconds() {
 }
 
 #[test]
-fn other_faults_are_detected_within_fifteen_seconds() {
-    let healed = || Story::of(DEFAULT).at(10).cut(&[N3]).at(13).settle();
-    healed().at(27).fail(N2, Outcome::Unknown).assert_allowed_by(Rule::Detection);
-    healed().at(29).fail(N2, Outcome::Unknown).assert_violates(Property::Serves);
+fn a_single_partition_excuses_only_the_operations_that_cross_it_and_only_for_five_seconds() {
+    let cut = |node| Story::of("nodes 4").at(10).cut(&[node, N4]);
+    cut(N1).at(14).fail(N2, Outcome::Unknown).assert_allowed_by(Rule::Detection);
+    cut(N1).at(16).fail(N2, Outcome::Unknown).assert_violates(Property::Serves);
+    cut(N3).at(14).fail(N3, Outcome::Unknown).assert_allowed_by(Rule::Detection);
+    cut(N3).at(14).fail(N2, Outcome::Unknown).assert_violates(Property::Serves);
+}
+
+#[test]
+fn faults_that_overlap_are_detected_within_ten_seconds() {
+    let both = || Story::of("nodes 5").at(10).cut(&[N3, N4]).crash(&[N5]);
+    both().at(19).fail(N2, Outcome::Unknown).assert_allowed_by(Rule::Detection);
+    both().at(21).fail(N2, Outcome::Unknown).assert_violates(Property::Serves);
+}
+
+#[test]
+fn a_stuck_member_is_ejected_within_fifteen_seconds() {
+    let stuck = || Story::of(DEFAULT).at(10).change(&[N1], |node| node.process = Process::Stuck);
+    stuck().at(24).fail(N2, Outcome::Unknown).assert_allowed_by(Rule::Detection);
+    stuck().at(26).fail(N2, Outcome::Unknown).assert_violates(Property::Serves);
 }
 
 #[test]
