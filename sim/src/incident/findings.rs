@@ -109,7 +109,7 @@ described! {
         LateVolumes: "nodes that mostly lack their volumes found an empty cluster, which may serve only without the majority rule",
         SetAside: "after a restored snapshot or an operator's command, the files with the lost writes are kept and reported",
         UnseenSnapshot: "no node notices that a restored snapshot lacks the writes from just before its crash",
-        SlowLink: "operations time out while data moves over links of less than 10 MB/s",
+        SlowLink: "operations time out while data moves over links or disks of less than 10 MB/s",
         Handover: "the old and the new owner of a key both serve it while the news of a change spreads",
         Evicted: "a full cache forgets values",
         EvictedReturns: "an evicted value returns with a node that has missed its eviction",

@@ -8,8 +8,8 @@ use super::script::{CERTAIN, Kind, Machine, Options, Release, Script, Work};
 
 /// Suspicions last longer in a larger cluster.
 const SMALL_CLUSTER_MAX: usize = 31;
-/// The bandwidth that the guarantees demand for their promises about waits.
-const LINK_BYTES_PER_S_MIN: u64 = 10_000_000;
+/// The bandwidth of links and disks that the guarantees demand for their promises about waits.
+const BYTES_PER_S_MIN: u64 = 10_000_000;
 
 #[derive(Copy, Clone, Debug)]
 pub(crate) struct Settings {
@@ -35,7 +35,7 @@ pub(crate) struct Settings {
     pub(super) isolation: Duration,
     /// How long all replicas of the stored data take through one link or disk.
     rebalancing: Duration,
-    /// Whether links are too slow for the promises about waits.
+    /// Whether links or disks are too slow for the promises about waits.
     pub(super) has_slow_links: bool,
     /// By how many millionths a clock drifts at most.
     drift_ppm: u32,
@@ -116,7 +116,7 @@ impl Settings {
 }
 
 fn is_slow(script: &Script) -> bool {
-    script.bandwidth.link.is_some_and(|bytes_per_s| bytes_per_s < LINK_BYTES_PER_S_MIN)
+    script.bandwidth.lowest().is_some_and(|bytes_per_s| bytes_per_s < BYTES_PER_S_MIN)
 }
 
 fn transfer_time(script: &Script) -> Duration {

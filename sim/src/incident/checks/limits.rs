@@ -130,7 +130,7 @@ pub(super) fn has_unseen_snapshot(run: &Circumstances<'_>, write: &Operation, ho
     })
 }
 
-/// Whether an operation has waited until its deadline, while data was moving over slow links.
+/// Whether an operation has waited until its deadline, while data was moving over slow links or disks.
 pub(super) fn has_timed_out_on_slow_link(run: &Circumstances<'_>, operation: &Operation) -> bool {
     let has_timed_out = operation.time.start + run.settings.deadline.min(REDIS_TIMEOUT) <= operation.time.end;
     run.settings.has_slow_links && has_timed_out && !run.is_settled(&operation.time)

@@ -4,6 +4,8 @@ use super::{Draft, Mode};
 
 /// When the change begins.
 const BEGINS_MS: usize = 500;
+/// The bandwidth in a second from which the promises about waits hold.
+const FAST_KIB: usize = 10_240;
 
 pub(super) fn draw(draft: &mut Draft, mode: Mode) {
     let nodes = draft.pick(&[3, 3, 4, 4, 5]);
@@ -34,11 +36,10 @@ pub(super) fn draw(draft: &mut Draft, mode: Mode) {
 
 /// Returns about how many milliseconds the data of one node takes to move.
 fn add_sizes(draft: &mut Draft, nodes: usize) -> usize {
-    // Only on the fastest link must no operation time out.
-    let link_kib = draft.pick(&[384, 512, 1_024, 10_240, 10_240]);
-    let disk_kib = draft.pick(&[384, 1_024, 4_096]);
-    // A slower disk behind that link meets the known fault `fast-link-floods-a-slow-disk`.
-    let disk_kib = usize::max(disk_kib, link_kib / 10);
+    // Only with the fastest links and disks must no operation time out.
+    let link_kib = draft.pick(&[384, 512, 1_024, FAST_KIB, FAST_KIB]);
+    let slow_disk_kib = draft.pick(&[384, 1_024, 4_096]);
+    let disk_kib = if link_kib == FAST_KIB { FAST_KIB } else { slow_disk_kib };
     draft.add(format!("bandwidth link={link_kib}KiB/s disk={disk_kib}KiB/s"));
     let (value_kib, values) = draft.pick(&[(2, 400), (6, 250), (6, 250), (20, 120)]);
     let stored_kib = value_kib * values;

@@ -117,6 +117,8 @@ fn a_slow_link_excuses_only_timeouts_while_data_moves() {
         story.update(N1, "a").at(10).start(&[N4]).at(30)
     };
     joining("9MiB/s").time_out(N1).assert_allowed_by(Rule::SlowLink);
+    joining("10MiB/s disk=9MiB/s").time_out(N1).assert_allowed_by(Rule::SlowLink);
+    joining("10MiB/s disk=10MiB/s").time_out(N1).assert_violates(Property::PlannedChange);
     joining("10MiB/s").time_out(N1).assert_violates(Property::PlannedChange);
     joining("9MiB/s").fail(N1, Outcome::NotExecuted).assert_violates(Property::PlannedChange);
     joining("9MiB/s").settle().at(40).time_out(N1).assert_violates(Property::PlannedChange);
