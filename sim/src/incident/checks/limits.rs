@@ -5,7 +5,9 @@ use std::time::Duration;
 use super::circumstances::{Circumstances, is_serving};
 use super::slow_disks;
 use crate::incident::anomalies::SNAPSHOT_DELAY;
-use crate::incident::history::{History, NEVER, Nodes, Operation, Period, Process, Snapshot, overlap};
+use crate::incident::history::{
+    History, NEVER, Nodes, Operation, Period, PlayedStep, Process, Snapshot, Status, overlap,
+};
 use crate::incident::script::{Command, DiskAction};
 use crate::incident::settings::Settings;
 
@@ -128,6 +130,21 @@ pub(super) fn has_unseen_snapshot(run: &Circumstances<'_>, write: &Operation, ho
         let restores = run.steps_with(DiskAction::Restored.word()).filter(|step| step.nodes.contains(&crash.node));
         restores.flat_map(|step| &step.periods).any(|restore| overlap(restore, &(write.time.start..back.at)))
     })
+}
+
+/// Whether most nodes were restored from snapshots in a period, and the nodes that know better are still down.
+pub(super) fn are_witnesses_behind_snapshots(
+    run: &Circumstances<'_>,
+    witnesses: &Nodes,
+    period: &Period,
+    status: &Status,
+) -> bool {
+    let is_in_period = |step: &&PlayedStep| step.periods.iter().any(|restore| overlap(restore, period));
+    let restores = run.steps_with(DiskAction::Restored.word()).filter(is_in_period);
+    let restored: Nodes = restores.flat_map(|step| step.nodes.clone()).collect();
+    let members = run.last().nodes_with(|node| node.process != Process::Spare);
+    let is_down = |node: &usize| run.around(&status.time).iter().all(|now| !now.nodes[*node].process.exists());
+    2 * restored.len() > members.len() && witnesses.iter().all(is_down)
 }
 
 /// Whether an operation has waited until its deadline, while data was moving over slow links or disks.

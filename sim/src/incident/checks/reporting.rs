@@ -135,7 +135,9 @@ impl Aftermath<'_> {
         let has_forgotten_merge =
             may_have_lost_merge && self.counted_lost_writes() > 0 && self.run.ends_in(self.episode).next().is_some();
         let is_forgotten = witnesses.is_empty() || has_forgotten_merge;
+        let is_restored = limits::are_witnesses_behind_snapshots(self.run, &witnesses, &trouble, status);
         let rule = is_forgotten.then_some(Rule::Forgotten).or(is_covered_up.then_some(Rule::NewSeeds));
+        let rule = rule.or(is_restored.then_some(Rule::RestoredMajority));
         findings.classify(Property::StatusTells, status.time.end, rule, || {
             format!("{} is lost, and the status says: {}", self.run.history.describe(loss.miss.write), status.summary)
         });

@@ -124,3 +124,14 @@ fn a_slow_link_excuses_only_timeouts_while_data_moves() {
     joining("9MiB/s").settle().at(40).time_out(N1).assert_violates(Property::PlannedChange);
     joining("9MiB/s").settle().at(40).read(N1, "").assert_violates(Property::ValueSurvives);
 }
+
+#[test]
+fn a_loss_goes_unreported_only_if_most_nodes_were_restored_and_the_others_are_down() {
+    let silent = |step: &str, first: &[usize]| {
+        let restored = Story::of(SYNCED).update(N1, "a").at(10).crash(ALL).spoil_files(HOLDERS).step(step, HOLDERS);
+        restored.start(first).settle().at(20).read(N1, "").status(&[])
+    };
+    silent("disk nodes(n1 n2) restored", HOLDERS).assert_allowed_by(Rule::RestoredMajority);
+    silent("disk nodes(n1 n2) restored", ALL).assert_violates(Property::StatusTells);
+    silent("disk nodes(n1 n2) empty", HOLDERS).assert_violates(Property::StatusTells);
+}
