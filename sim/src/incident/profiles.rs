@@ -5,14 +5,15 @@ use std::time::Duration;
 use swimring_membership::Rng;
 
 use super::script::words::time;
-use super::script::{Action, Link, ProcessAction, Quality, Script, Who};
+use super::script::{Action, Link, ProcessAction, Quality, Script, Way, Who};
 
 mod disks;
 mod moves;
 mod overlap;
+mod owners;
 mod partitions;
 
-pub(crate) const NAMES: [&str; 13] = [
+pub(crate) const NAMES: [&str; 14] = [
     "partitions",
     "majority",
     "disks",
@@ -26,12 +27,14 @@ pub(crate) const NAMES: [&str; 13] = [
     "upgrades",
     "full-default",
     "full-majority",
+    "owners",
 ];
 
 /// # Panics
 /// If the profile is none of [`NAMES`].
 pub(crate) fn draw(profile: &str, seed: u64) -> Script {
-    let mut draft = Draft { random: Rng::new(seed).fork(u64::MAX), lines: vec!["plan 2".into()] };
+    let [random, of_variety] = [u64::MAX, u64::MAX - 1].map(|stream| Rng::new(seed).fork(stream));
+    let mut draft = Draft { random, of_variety, lines: vec!["plan 2".into()] };
     match profile {
         "partitions" => partitions::draw(&mut draft, Mode::AllSidesServe),
         "majority" => partitions::draw(&mut draft, Mode::Majority),
@@ -46,6 +49,7 @@ pub(crate) fn draw(profile: &str, seed: u64) -> Script {
         "upgrades" => overlap::draw_upgrade(&mut draft),
         "full-default" => overlap::draw_full(&mut draft, Mode::AllSidesServe),
         "full-majority" => overlap::draw_full(&mut draft, Mode::Majority),
+        "owners" => owners::draw(&mut draft),
         other => panic!("there is no profile {other}"),
     }
     let text = draft.lines.join("\n");
@@ -80,6 +84,7 @@ enum Mode {
 
 struct Draft {
     random: Rng,
+    of_variety: Rng,
     lines: Vec<String>,
 }
 
@@ -92,6 +97,26 @@ impl Draft {
     fn add_after(&mut self, low: u64, high: u64, step: &str) {
         let after = time(self.seconds(low, high));
         self.add(format!("then {after} {step}"));
+    }
+
+    /// Draws from a second stream, so that a seed keeps its nodes and faults whatever else a plan gets.
+    fn vary<T>(&mut self, draw: impl FnOnce(&mut Self) -> T) -> T {
+        std::mem::swap(&mut self.random, &mut self.of_variety);
+        let drawn = draw(self);
+        std::mem::swap(&mut self.random, &mut self.of_variety);
+        drawn
+    }
+
+    /// The clocks of one node differ from the others by as much as the guarantees allow.
+    fn add_drift(&mut self, nodes: usize) {
+        let node = self.between(1, nodes);
+        let drift = self.pick(&["-9%", "9.9%"]);
+        self.add(format!("at 0s clock n{node} drift={drift}"));
+    }
+
+    fn add_routed_requests(&mut self, keys: usize) {
+        let way = self.pick(Way::ALL).word();
+        self.add(format!("routed {keys} via={way}"));
     }
 
     fn percent(&mut self, share: u32) -> bool {
@@ -150,6 +175,22 @@ mod tests {
         for (profile, seed) in NAMES.iter().flat_map(|profile| (0..200).map(move |seed| (profile, seed))) {
             let script = draw(profile, seed);
             assert_eq!(Script::parse(&script.to_string()), Ok(script));
+        }
+    }
+
+    #[test]
+    fn the_profiles_draw_what_users_have() {
+        for (profile, wanted) in [
+            ("overlap-default", &["--weight"][..]),
+            ("overlap-majority", &["queues", "drift=-9%", "drift=9.9%", "routed"]),
+            ("overlap-synced", &["queues", "jobs"]),
+            ("full-default", &["volatile-lru", "allkeys-lru", "pages"]),
+            ("full-majority", &["queues", "--eviction"]),
+            ("upgrades", &["older", "release=0.1.5", "release=0.1.6", "queues"]),
+            ("owners", &["via=service", "via=router", "via=front"]),
+        ] {
+            let plans: String = (0..50).map(|seed| draw(profile, seed).to_string()).collect();
+            assert_eq!(wanted.iter().find(|words| !plans.contains(**words)), None, "{profile}");
         }
     }
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{Draft, Mode, who};
 use crate::incident::script::words::time;
-use crate::incident::script::{Kind, Who};
+use crate::incident::script::{Kind, Release, Who};
 
 mod volumes;
 
@@ -24,46 +24,104 @@ struct Generator<'a> {
 }
 
 pub(super) fn draw(draft: &mut Draft, mode: Mode) {
+    add_cluster_and_faults(draft, mode);
+}
+
+/// Returns the kinds of its keys.
+fn add_cluster_and_faults(draft: &mut Draft, mode: Mode) -> Vec<Kind> {
     let count = draft.pick(&[3, 3, 3, 4, 5, 5, 6]);
     let has_zones = draft.percent(25);
+    let has_weights = draft.vary(|draft| draft.percent(25));
     for node in 0..count {
-        draft.add(if has_zones {
-            format!("nodes 1 zone={}", ZONES[node * ZONES.len() / count])
-        } else {
-            "nodes 1".into()
-        });
+        let mut line = String::from("nodes 1");
+        if has_zones {
+            line += &format!(" zone={}", ZONES[node * ZONES.len() / count]);
+        }
+        if has_weights {
+            line += &format!(" --weight {}", draft.vary(|draft| draft.pick(&[1, 1, 2, 4])));
+        }
+        draft.add(line);
     }
     let saves = draft.percent(40) || mode == Mode::Synced;
     let mut generator = Generator { draft, nodes: (1..=count).collect(), mode, saves, has_spares: false };
     generator.add_options();
-    generator.add_workload();
+    let mut kinds = generator.add_workload();
     generator.add_faults();
-    generator.add_node_without_rule();
+    let has_node_without_rule = generator.add_node_without_rule();
     if mode == Mode::Synced {
         generator.add_disk_trouble();
     }
+    if mode != Mode::AllSidesServe {
+        draft.vary(|draft| add_uses_of_leases(draft, count));
+    }
+    if !has_node_without_rule {
+        draft.vary(|draft| add_queues(draft, mode, &mut kinds));
+    }
+    kinds
+}
+
+fn add_uses_of_leases(draft: &mut Draft, nodes: usize) {
+    if draft.percent(25) {
+        draft.add_drift(nodes);
+    }
+    if draft.percent(15) {
+        draft.add_routed_requests(6);
+    }
+}
+
+/// Queues need the majority rule, and jobs also synced writes.
+fn add_queues(draft: &mut Draft, mode: Mode, kinds: &mut Vec<Kind>) {
+    let possible: &[Kind] = match mode {
+        Mode::AllSidesServe => return,
+        Mode::Majority => &[Kind::Queue],
+        Mode::Synced => &[Kind::Queue, Kind::Job],
+    };
+    if draft.percent(35) {
+        kinds.push(draft.pick(possible));
+        set_kinds(draft, kinds);
+    }
+}
+
+fn set_kinds(draft: &mut Draft, kinds: &[Kind]) {
+    let words = Vec::from_iter(kinds.iter().map(|kind| kind.word())).join(",");
+    draft.add(format!("data kinds={words}"));
 }
 
 /// The same faults, with more values than fit into the budgets of the nodes.
 pub(super) fn draw_full(draft: &mut Draft, mode: Mode) {
-    draw(draft, mode);
+    let mut kinds = add_cluster_and_faults(draft, mode);
     let budget_kib = draft.pick(&[256, 384]);
     // Six nodes have room for about two and a half budgets of values.
-    draft.add(format!("options --memory {budget_kib}KiB ; stored {}KiB value=4KiB", 3 * budget_kib));
+    let stored_budgets = draft.vary(|draft| if draft.percent(50) { add_cache(draft, &mut kinds) } else { 3 });
+    draft.add(format!("options --memory {budget_kib}KiB ; stored {}KiB value=4KiB", stored_budgets * budget_kib));
+}
+
+/// Adds pages, which expire. Most policies evict only these, and not the stored values. Returns how many budgets those take.
+fn add_cache(draft: &mut Draft, kinds: &mut Vec<Kind>) -> usize {
+    let policy = draft.pick(&["volatile-lru", "volatile-lru", "volatile-ttl", "allkeys-lru"]);
+    draft.add(format!("options --eviction {policy}"));
+    kinds.extend(vec![Kind::Page; kinds.len()]);
+    set_kinds(draft, kinds);
+    draft.pick(&[1, 1, 3])
 }
 
 /// A rolling upgrade, which may stop halfway or be rolled back. Most plans add faults while the releases are mixed.
 pub(super) fn draw_upgrade(draft: &mut Draft) {
     let count = draft.pick(&[3, 3, 4, 5]);
-    draft.add(format!("nodes {count} older"));
+    let release = draft.vary(|draft| draft.pick(&[Release::Of014, Release::Of015, Release::Of015, Release::Of016]));
+    draft.add(format!("nodes {count} release={}", release.word()));
     let mode = draft.pick(&[Mode::AllSidesServe, Mode::Majority, Mode::Synced, Mode::Synced]);
     let saves = draft.percent(40) || mode == Mode::Synced;
     let mut generator = Generator { draft, nodes: (1..=count).collect(), mode, saves, has_spares: false };
     generator.add_options();
-    generator.add_workload();
+    let mut kinds = generator.add_workload();
     generator.add_upgrade();
     if generator.draft.percent(75) {
         generator.add_faults();
+    }
+    // A spare node would be rolled back to 0.1.4, which has no queues.
+    if release > Release::Of014 && !generator.has_spares {
+        draft.vary(|draft| add_queues(draft, mode, &mut kinds));
     }
 }
 
@@ -100,16 +158,18 @@ impl Generator<'_> {
     }
 
     /// With few kinds, the faults of one do not hide those of another.
-    fn add_workload(&mut self) {
+    fn add_workload(&mut self) -> Vec<Kind> {
         let count = self.draft.pick(&[1, 1, 2, 4]);
         let weighted = [Kind::of_every_mode(), vec![Kind::Lock, Kind::Lock, Kind::Transfer]].concat();
-        let kinds = Vec::from_iter((0..count).map(|_| self.draft.pick(&weighted).word())).join(",");
+        let kinds = Vec::from_iter((0..count).map(|_| self.draft.pick(&weighted)));
         let rate = self.draft.pick(&[10, 20, 40]);
         let keys = self.draft.pick(&[20, 40, 80]);
-        self.draft.add(format!("data rate={rate} keys={keys} kinds={kinds} deadline=2s"));
+        self.draft.add(format!("data rate={rate} keys={keys} deadline=2s"));
+        set_kinds(self.draft, &kinds);
         if self.draft.percent(25) {
             self.draft.add("work queue shards=6 ; job report every=2s ; tasks 6 save=3s");
         }
+        kinds
     }
 
     fn around_timeout(&mut self, timeouts: &[u64]) -> Duration {
@@ -176,13 +236,15 @@ impl Generator<'_> {
         self.draft.add(format!("then cut {second} for {lasts}"));
     }
 
-    /// An operator has forgotten the flag. The node must take no keys, whatever else happens.
-    fn add_node_without_rule(&mut self) {
-        if self.mode != Mode::AllSidesServe && !self.has_spares && self.draft.percent(15) {
+    /// An operator has forgotten the flag. The node must take no keys, whatever else happens. Returns whether it is added.
+    fn add_node_without_rule(&mut self) -> bool {
+        let is_added = self.mode != Mode::AllSidesServe && !self.has_spares && self.draft.percent(15);
+        if is_added {
             self.draft.add("nodes 1 spare --no-majority --no-save-sync");
             let at = time(self.draft.seconds(0, 10));
             self.draft.add(format!("at {at} start n{}", self.nodes.len() + 1));
         }
+        is_added
     }
 
     /// Returns the cut behind which they start.
