@@ -202,7 +202,7 @@ impl Release {
         for line in String::from_utf8(output.stdout)?.lines() {
             let message = &serde_json::from_str::<Value>(line)?["message"];
             if message["level"] == "error"
-                && let Some(line_number) = outermost_line(&message["spans"][0])
+                && let Some(line_number) = primary_span(message).and_then(outermost_line)
             {
                 // Lines count from 1, and the first holds no statement.
                 errors.insert(line_number - 2, message["message"].to_string());
@@ -213,6 +213,11 @@ impl Release {
         }
         Ok(errors)
     }
+}
+
+/// Other spans may point into other files, such as one with a similar name.
+fn primary_span(message: &Value) -> Option<&Value> {
+    message["spans"].as_array()?.iter().find(|span| span["is_primary"] == true)
 }
 
 /// The line of the macro call that a span of the compiler comes from.

@@ -42,10 +42,12 @@ const PRELUDE: [&str; 29] = [
 
 /// rustdoc names a foreign item by the module that defines it, which is often private. Most are exported by the root of their
 /// crate, or by a top module of `std`. The others are exported by the longest of these modules that contains them.
-const PUBLIC_MODULES: [&str; 20] = [
+const PUBLIC_MODULES: [&str; 22] = [
     "axum::extract",
     "axum::http::request",
+    "axum::response",
     "axum::serve",
+    "futures_core::future",
     "rustls::server",
     "serde::de",
     "std::collections::btree_map",
