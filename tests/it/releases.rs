@@ -53,6 +53,7 @@ const DIGESTS: &[(&str, &str)] = &[
     ("0.1.3", "6ce2cf536f72d336"),
     ("0.1.4", "e25c16c3fde58cc7"),
     ("0.1.5", "08a4539a0e62a97c"),
+    ("0.1.6", "4867eaf9920693b9"),
 ];
 
 /// The compiler suggests edits to these files when the product breaks them.

@@ -28,3 +28,4 @@ include!("../releases/0.1.2.rs.in");
 include!("../releases/0.1.3.rs.in");
 include!("../releases/0.1.4.rs.in");
 include!("../releases/0.1.5.rs.in");
+include!("../releases/0.1.6.rs.in");
