@@ -221,6 +221,25 @@ fn a_node_serves_the_streams_and_queues_of_0_1_5() {
     stop_all(&mut [node]);
 }
 
+#[test]
+fn a_node_serves_the_patches_collections_and_unsharded_databases_of_0_1_6() {
+    let testbed = testbed_of("0.1.6");
+    let before = stored_state(&testbed, "state");
+    let node = start_voter(&testbed, &["--save-sync"]);
+    wait_until("the node has its majority", || served(&node, "GET string") == "$1 s");
+    assert_eq!(served(&node, "GETRANGE long 7998 -1\nEXPIRETIME long"), "$10 llappended :4102444800");
+    assert_eq!(served(&node, "LLEN list\nLINDEX list 249\nLINDEX list -1"), ":499 $7 changed $10 element499");
+    assert_eq!(served(&node, "HLEN hash\nHGET hash field7\nHGET hash field499"), ":499 $-1 $3 499");
+    assert_eq!(served(&node, "SCARD set\nSISMEMBER set member499"), ":500 :1");
+    assert_eq!(served(&node, "ZCARD sorted\nZRANGE sorted -1 -1"), ":500 *1 $7 member3");
+    assert_eq!(served(&node, "SELECT 16\nLRANGE waiting 0 -1\nLRANGE active 0 -1"), "+OK *1 $1 b *1 $1 a");
+    let status = node.stdout(&["status", "--json"]);
+    assert!(status.contains("problems") && !status.contains("damaged_files"), "{status}");
+    assert!(before["checksum"].is_string(), "{before}");
+    assert_eq!(stored_state(&testbed, "state")["votes"]["token"], before["votes"]["token"], "the checksum was refused");
+    stop_all(&mut [node]);
+}
+
 #[tokio::test]
 async fn an_alarm_of_0_1_5_wakes_its_actor() {
     type Reminder = Option<(String, u32)>;

@@ -1,4 +1,4 @@
-//! The text of `plan 2` and the traces of its runs, as 0.1.4 and 0.1.5 have released them.
+//! The text of `plan 2` and the traces of its runs, as 0.1.4 to 0.1.6 have released them.
 //!
 //! The types of a script may change. Then adapt the expected values here, but never the texts.
 
@@ -39,9 +39,8 @@ fn node(number: usize) -> Who {
 
 #[test]
 fn every_statement_is_parsed_and_printed_unchanged() {
-    for pinned in
-        [&text("0.1.4/everything.plan"), &text("0.1.5/everything.plan"), "plan 2 first=n0\nnodes 1\nat 1s crash n0\n"]
-    {
+    let of_releases = ["0.1.4", "0.1.5", "0.1.6"].map(|release| text(&format!("{release}/everything.plan")));
+    for pinned in of_releases.iter().map(String::as_str).chain(["plan 2 first=n0\nnodes 1\nat 1s crash n0\n"]) {
         let script = Script::parse(pinned).expect("every released statement is known");
         assert_eq!(script.to_string(), pinned);
     }
@@ -136,7 +135,7 @@ fn keywords_keep_their_meaning() {
 
 #[test]
 fn a_trace_is_read_without_losing_fields() {
-    for name in ["0.1.4/crash.trace", "0.1.5/kill.trace"] {
+    for name in ["0.1.4/crash.trace", "0.1.5/kill.trace", "0.1.6/upgrade.trace"] {
         let run = Run::read(&file(name)).expect("the trace of a release is valid");
         let now: Value = serde_json::from_str(&run.trace()).expect("a trace is JSON");
         let then: Value = serde_json::from_str(&text(name)).expect("a trace is JSON");

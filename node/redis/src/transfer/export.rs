@@ -379,3 +379,21 @@ fn join(from: &Position, parts: Vec<Part>) -> Page {
         records.filter_map(|(key_hash, record)| is_before(key_hash, &record.key.0).then_some(record)).collect();
     Page { records, next }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Nodes of all later releases have to read these.
+    #[test]
+    fn the_bytes_of_positions_stay_the_same() {
+        let position = || Position(7, b"key\0".into());
+        let question = Question { ring: 1, from: position(), bytes_max: 2, unix_ms: 3 };
+        assert_eq!(*encode(&question), *b"\x01\x07\x04key\0\x02\x06");
+        let part = |until| encode(&Part { records: Vec::new(), until });
+        assert_eq!(*part(Until::End), *b"\0\0");
+        assert_eq!(*part(Until::Before(position())), *b"\0\x01\x07\x04key\0");
+        assert_eq!(*part(Until::AfterFirst), *b"\0\x02");
+        assert_eq!(*encode(&Page { records: Vec::new(), next: Some(position()) }), *b"\0\x01\x07\x04key\0");
+    }
+}
