@@ -34,7 +34,7 @@ const COMMAND_EVERY: Duration = Duration::from_millis(500);
 const TASKS_START_WITHIN: Duration = Duration::from_secs(12);
 const PROBES_AT_ONCE: usize = 100;
 /// The connections of more clients would fill a small store.
-const PROBES_AT_ONCE_IN_SMALL_STORES: usize = 8;
+const PROBES_AT_ONCE_IN_SMALL_STORES: usize = 3;
 /// Limits the probes that carry whole stored values.
 const PROBE_BYTES_AT_ONCE: usize = 1 << 20;
 

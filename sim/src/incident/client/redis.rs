@@ -210,6 +210,11 @@ impl Request {
         let mut replies = self.pipeline(&[&[multi], commands, &[exec]].concat()).await?;
         match replies.pop() {
             Some(Reply::Array(of_commands)) => Ok(of_commands.into_iter().map(text_of).collect()),
+            // The node has refused to queue a command.
+            Some(Reply::Error(error)) if error.starts_with("EXECABORT") => {
+                let refusal = replies.into_iter().find_map(|reply| text_of(reply).err());
+                Err(refusal.expect("a transaction is discarded only after an error"))
+            }
             other => panic!("EXEC has the reply {other:?}, after {replies:?}"),
         }
     }
