@@ -162,7 +162,7 @@ pub struct NodeState {
     /// Whether it waits for nodes with saved values.
     pub awaits_nodes: bool,
     pub has_dropped_tombstones: bool,
-    /// Whether its store has most of what clients may add. One more value can fill a small store.
+    /// Whether its store has two thirds of what clients may add. A few connections and values can then fill a small store.
     pub is_nearly_full: bool,
     /// The era of its epochs. Clusters that were founded separately have different ones.
     pub era: Option<u64>,

@@ -21,7 +21,7 @@ use crate::test_kit::sim::{is_refused, unsettled};
 use crate::{Store, Swimring, View};
 
 /// See [`NodeState::is_nearly_full`].
-const NEARLY_FULL_PERCENT: usize = 75;
+const NEARLY_FULL_PERCENT: usize = 66;
 
 impl Stage {
     pub(super) fn begin_history(&self, script: &Script) {
