@@ -3,6 +3,7 @@
 
 #![expect(clippy::exhaustive_enums, clippy::exhaustive_structs, reason = "not a part of the released surface")]
 
+pub mod explanation;
 pub mod history;
 pub mod impact;
 pub mod page;
