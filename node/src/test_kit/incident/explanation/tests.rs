@@ -11,6 +11,7 @@ use crate::test_kit::incident::explanation::{Explanation, sides};
 use crate::test_kit::incident::history::{
     History, NodeState, Nodes, Operation, Outcome, PlayedStep, Process, Snapshot,
 };
+use crate::test_kit::incident::page::{Heading, page};
 use crate::test_kit::incident::script::Verb;
 
 /// The indexes of the rings: that of all three nodes, that of the first one alone, and that of the other two.
@@ -86,6 +87,10 @@ fn partition() -> History {
 fn claims_at(history: &History, at_ms: u64) -> Claims {
     let mut periods = Claims::over_time(history).into_iter();
     periods.find(|(period, _)| period.contains(&ms(at_ms))).expect("the run lasts that long").1
+}
+
+fn html(history: &History) -> String {
+    page(&Heading { verdict: "held", seed: 0, plan: "", violations: Vec::new(), rules: Vec::new() }, history)
 }
 
 #[test]
@@ -219,4 +224,23 @@ fn a_long_list_of_events_keeps_its_end() {
     let events = &Explanation::of(&history).sides[0].events;
     assert!(events.len() < 20);
     assert_eq!(events.last().unwrap().when, "201.0 s");
+}
+
+#[test]
+fn the_page_leaves_out_the_charts_for_which_a_history_has_no_data() {
+    let charts = |history: &History| html(history).matches("<svg").count();
+    let whole = partition();
+    let of_earlier_release = History { sampled_owners: Vec::new(), ..whole.clone() };
+    assert_eq!(charts(&of_earlier_release), charts(&whole) - 1);
+    assert_eq!(charts(&History { snapshots: Vec::new(), ..whole }), 1);
+    assert_eq!(charts(&History::default()), 1);
+}
+
+#[test]
+fn the_page_escapes_the_texts_of_users() {
+    let mut history = partition();
+    history.zones[0] = Some("<east>".into());
+    history.steps[0].text = "cut <east>".into();
+    let page = html(&history);
+    assert!(page.contains("&lt;east&gt;") && !page.contains("<east>"));
 }

@@ -1,41 +1,31 @@
-//! The picture of a history: a bar for each fault, and for each node its state and the outcomes of its callers.
+//! The chart of the operations: for each node the outcomes of its callers, their waits, and whether it was ready.
 
-use std::time::Duration;
+use swimring_membership::ordered::OrderedMap;
 
-use swimring_membership::ordered::{OrderedMap, sort_by_key};
+use super::canvas::{Canvas, Layer, Look, Note};
+use super::lanes::{self, Lane};
+use crate::test_kit::incident::explanation::changes::LASTING_REASON;
+use crate::test_kit::incident::explanation::{waits, wording};
+use crate::test_kit::incident::history::{History, NodeState, Nodes, Operation, Process, Snapshot};
 
-use super::escape;
-use crate::test_kit::incident::history::{History, NodeState, Nodes, Operation, Period, Process};
-
-const WIDTH: f64 = 1_100.0;
-/// Room for the labels of the lanes.
-const LEFT: f64 = 130.0;
-const RIGHT: f64 = WIDTH - 20.0;
-const LETTER_WIDTH: f64 = 6.8;
-const LINE_HEIGHT: f64 = 19.0;
 const LANE_HEIGHT: f64 = 20.0;
 const STATE_HEIGHT: f64 = 5.0;
 const COLUMNS: u32 = 100;
-/// Larger clusters get a lane for each zone.
-const LANES_MAX: usize = 40;
-
-#[derive(Copy, Clone, PartialEq)]
-pub(super) struct Look {
-    pub(super) label: &'static str,
-    colour: &'static str,
-}
+const TITLE: &str = "Faults and operations over time";
 
 const READY: Look = Look { label: "ready", colour: "#2b7a4b" };
-const NOT_READY: Look = Look { label: "not ready", colour: "#e67e22" };
+const NOT_READY: Look = Look { label: "not ready", colour: "#d2690f" };
 const STALLED: Look = Look { label: "paused or stuck", colour: "#1b1f24" };
 const DOWN: Look = Look { label: "not running", colour: "#d9dde3" };
-const FAULT_COLOUR: &str = "#b9cbe8";
+const STATES: [Look; 4] = [READY, NOT_READY, STALLED, DOWN];
 
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Fate {
     Lost,
     Stale,
     Failed,
+    /// It succeeded after a noticeable time.
+    Waited,
     Succeeded,
 }
 
@@ -46,6 +36,7 @@ impl Fate {
             Operation { lost_at: Some(_), .. } => Some(Self::Lost),
             Operation { is_probe: true, .. } => None,
             Operation { is_stale: true, .. } => Some(Self::Stale),
+            _ if waits::wait_of(operation).is_some() => Some(Self::Waited),
             _ if operation.is_done() => Some(Self::Succeeded),
             _ => Some(Self::Failed),
         }
@@ -54,6 +45,7 @@ impl Fate {
     pub(super) fn look(self) -> Look {
         match self {
             Self::Succeeded => Look { label: "succeeded", colour: "#bfe0cd" },
+            Self::Waited => Look { label: "succeeded after 0.5 s or more", colour: "#2f6fc4" },
             Self::Failed => Look { label: "failed", colour: "#c0392b" },
             Self::Stale => Look { label: "stale read", colour: "#f0c429" },
             Self::Lost => Look { label: "lost write", colour: "#5b2a86" },
@@ -70,135 +62,94 @@ fn look_of(state: &NodeState) -> Look {
     }
 }
 
-/// Draws from the top down.
-struct Canvas<'a> {
-    history: &'a History,
-    end: Duration,
-    shapes: Vec<String>,
-    y: f64,
+pub(super) fn section(history: &History) -> String {
+    let mut section = format!("<h2>{TITLE}</h2>\n{}", chart(history, &lanes::overview(history)));
+    if lanes::are_grouped(history) {
+        section += &super::details("Each node", &chart(history, &lanes::of_each_node(history)));
+    }
+    section
 }
 
-pub(super) fn draw(history: &History) -> String {
-    let mut canvas = Canvas { history, end: history.end.max(Duration::from_secs(1)), shapes: Vec::new(), y: 0.0 };
-    canvas.draw_faults();
-    for (label, nodes) in lanes(history) {
-        canvas.draw_lane(&label, &nodes);
+fn chart(history: &History, lanes: &[Lane]) -> String {
+    let mut canvas = Canvas::new(history);
+    for Lane { label, nodes } in lanes {
+        canvas.label(label);
+        draw_operations(&mut canvas, history, nodes);
+        draw_states(&mut canvas, history, nodes);
+        canvas.notes(NOT_READY.colour, &reasons(history, nodes));
+        canvas.notes(Fate::Waited.look().colour, &waiting(history, nodes));
+        canvas.separator();
     }
-    canvas.draw_axis();
-    canvas.draw_legend("operations", [Fate::Succeeded, Fate::Failed, Fate::Stale, Fate::Lost].map(Fate::look));
+    canvas.axis();
+    canvas
+        .legend("operations", &[Fate::Succeeded, Fate::Waited, Fate::Failed, Fate::Stale, Fate::Lost].map(Fate::look));
     if history.snapshots.iter().any(|snapshot| !snapshot.nodes.is_empty()) {
-        canvas.draw_legend("node (thin line)", [READY, NOT_READY, STALLED, DOWN]);
+        canvas.legend("node (thin line)", &STATES);
     }
-    let attributes =
-        r#"role="img" aria-label="Faults and operations over time" font-size="13" font-family="sans-serif""#;
-    format!("<svg viewBox=\"0 0 {WIDTH} {}\" {attributes}>\n{}\n</svg>", canvas.y, canvas.shapes.join("\n"))
+    canvas.into_svg(TITLE)
 }
 
-/// The label and the nodes of each lane, by zone.
-fn lanes(history: &History) -> Vec<(String, Nodes)> {
-    let mut zones = OrderedMap::<_, Nodes>::new();
-    for (node, zone) in history.zones.iter().enumerate() {
-        zones.entry(zone.as_ref().map(|zone| format!(" in {zone}")).unwrap_or_default()).or_default().insert(node);
+/// Each column shows the shares of the fates of the operations that began in it.
+fn draw_operations(canvas: &mut Canvas, history: &History, nodes: &Nodes) {
+    let width = canvas.end() / COLUMNS;
+    let mut columns = OrderedMap::<u32, OrderedMap<Fate, u32>>::new();
+    for operation in history.operations.iter().filter(|operation| nodes.contains(&operation.node)) {
+        let Some(fate) = Fate::of(operation) else { continue };
+        let column = operation.time.start.div_duration_f64(width) as u32;
+        *columns.entry(column).or_default().entry(fate).or_default() += 1;
     }
-    let mut zones = Vec::from_iter(zones);
-    sort_by_key(&mut zones, |(_, nodes)| nodes.first().copied());
-    if history.zones.len() > LANES_MAX {
-        return zones.into_iter().map(|(place, nodes)| (format!("{} nodes{place}", nodes.len()), nodes)).collect();
+    for (column, fates) in columns {
+        let period = width * column..width * (column + 1);
+        let all: u32 = fates.values().sum();
+        let layers = fates.into_iter().map(|(fate, count)| Layer {
+            colour: fate.look().colour,
+            share: f64::from(count) / f64::from(all),
+            title: format!("{}: {count} of {all} at {}", fate.look().label, wording::time(period.start)),
+        });
+        canvas.stack(&period, LANE_HEIGHT, layers);
     }
-    zones
-        .iter()
-        .flat_map(|(place, nodes)| nodes.iter().map(move |node| (history.name(*node) + place, [*node].into())))
-        .collect()
+    canvas.advance(LANE_HEIGHT + 1.0);
 }
 
-impl Canvas<'_> {
-    fn x(&self, time: Duration) -> f64 {
-        LEFT + (RIGHT - LEFT) * time.min(self.end).div_duration_f64(self.end)
+/// The line of several nodes is divided by how many are in each state.
+fn draw_states(canvas: &mut Canvas, history: &History, nodes: &Nodes) {
+    let height = if nodes.len() == 1 { STATE_HEIGHT } else { 2.0 * STATE_HEIGHT };
+    let counts_at = |snapshot: &Snapshot| {
+        STATES.map(|look| states_of(snapshot, nodes).filter(|state| look_of(state) == look).count())
+    };
+    for (period, counts) in history.periods(counts_at) {
+        let layers = STATES.into_iter().zip(counts).map(|(look, count)| Layer {
+            colour: look.colour,
+            share: count as f64 / nodes.len() as f64,
+            title: format!("{}: {count} of {}, {}", look.label, nodes.len(), wording::period(&period)),
+        });
+        canvas.stack(&period, height, layers);
     }
+    canvas.advance(height + 1.0);
+}
 
-    fn text(&mut self, x: f64, text: &str) {
-        self.shapes.push(format!(r#"<text x="{x:.1}" y="{:.1}">{}</text>"#, self.y + 13.0, escape(text)));
-    }
+fn states_of<'a>(snapshot: &'a Snapshot, nodes: &'a Nodes) -> impl Iterator<Item = &'a NodeState> {
+    nodes.iter().filter_map(|node| snapshot.nodes.get(*node))
+}
 
-    fn bar(&mut self, period: &Period, height: f64, colour: &str, title: &str) {
-        let x = self.x(period.start);
-        let width = (self.x(period.end) - x).max(2.0);
-        let place = format!(r#"x="{x:.1}" y="{:.1}" width="{width:.1}" height="{height:.1}""#, self.y);
-        self.shapes.push(format!(r#"<rect {place} fill="{colour}"><title>{}</title></rect>"#, escape(title)));
-    }
-
-    fn draw_faults(&mut self) {
-        for fault in self.history.steps.iter().filter(|step| step.is_fault) {
-            for period in &fault.periods {
-                self.bar(period, LINE_HEIGHT - 2.0, FAULT_COLOUR, &fault.text);
-            }
-            self.text(0.0, if fault.has_hit { "fault" } else { "hit nothing" });
-            let last_that_fits = (RIGHT - LETTER_WIDTH * fault.text.len() as f64).max(LEFT);
-            self.text(last_that_fits.min(self.x(fault.periods[0].start) + 5.0), &fault.text);
-            self.y += LINE_HEIGHT;
-        }
-        self.y += STATE_HEIGHT;
-    }
-
-    fn draw_lane(&mut self, label: &str, nodes: &Nodes) {
-        self.text(0.0, label);
-        self.draw_operations(nodes);
-        self.y += LANE_HEIGHT + 1.0;
-        let only = nodes.first().filter(|_| nodes.len() == 1);
-        for (period, look) in self.history.periods(|snapshot| snapshot.nodes.get(*only?).map(look_of)) {
-            if let Some(look) = look {
-                self.bar(&period, STATE_HEIGHT, look.colour, look.label);
-            }
-        }
-        self.y += 3.0 * STATE_HEIGHT;
-    }
-
-    /// Each column shows the shares of the fates of the operations that began in it.
-    fn draw_operations(&mut self, nodes: &Nodes) {
-        let width = self.end / COLUMNS;
-        let mut columns = OrderedMap::<u32, OrderedMap<Fate, u32>>::new();
-        for operation in self.history.operations.iter().filter(|operation| nodes.contains(&operation.node)) {
-            let Some(fate) = Fate::of(operation) else { continue };
-            let column = operation.time.start.div_duration_f64(width) as u32;
-            *columns.entry(column).or_default().entry(fate).or_default() += 1;
-        }
-        let top = self.y;
-        for (column, fates) in columns {
-            let period = width * column..width * (column + 1);
-            let all: u32 = fates.values().sum();
-            for (fate, count) in fates {
-                let height = LANE_HEIGHT * f64::from(count) / f64::from(all);
-                let title = format!("{}: {count} of {all} at {:.1} s", fate.look().label, period.start.as_secs_f64());
-                self.bar(&period, height, fate.look().colour, &title);
-                self.y += height;
-            }
-            self.y = top;
+/// Why the first unready node of a lane was not ready, if that lasted.
+fn reasons(history: &History, nodes: &Nodes) -> Vec<Note> {
+    let reason_at = |snapshot: &Snapshot| {
+        states_of(snapshot, nodes).filter(|state| look_of(state) == NOT_READY).find_map(|state| state.reason.clone())
+    };
+    let mut notes = Vec::new();
+    for (time, code) in history.periods(reason_at) {
+        if let Some(code) = code.filter(|_| time.start + LASTING_REASON <= time.end) {
+            notes.push(Note { time, text: format!("not ready: {}", wording::reason(&code)) });
         }
     }
+    notes
+}
 
-    fn draw_axis(&mut self) {
-        let length = self.end.as_secs();
-        let step = [1, 5, 10, 30, 60, 300, 1_800].into_iter().find(|step| length / step <= 14).unwrap_or(length / 10);
-        for second in (0..=length).step_by(step as usize) {
-            let x = self.x(Duration::from_secs(second));
-            self.shapes.push(format!(r##"<path d="M{x:.1} 0V{:.1}" stroke="#0002"/>"##, self.y));
-            let label = format!("{second} s");
-            self.text(x - LETTER_WIDTH * label.len() as f64 / 2.0, &label);
-        }
-        self.y += 1.5 * LINE_HEIGHT;
-    }
-
-    fn draw_legend(&mut self, subject: &str, looks: [Look; 4]) {
-        self.text(0.0, subject);
-        for (place, look) in (0..).zip(looks) {
-            let x = LEFT + 150.0 * f64::from(place);
-            self.shapes.push(format!(
-                r#"<rect x="{x}" y="{:.1}" width="12" height="12" fill="{}"/>"#,
-                self.y + 2.0,
-                look.colour
-            ));
-            self.text(x + 17.0, look.label);
-        }
-        self.y += LINE_HEIGHT;
-    }
+fn waiting(history: &History, nodes: &Nodes) -> Vec<Note> {
+    let note_of = |waiting: waits::Waiting| Note {
+        text: format!("{} waited up to {}", waiting.operations, wording::time(waiting.longest)),
+        time: waiting.time,
+    };
+    waits::at(history, nodes).into_iter().map(note_of).collect()
 }
