@@ -11,7 +11,7 @@ use swimring_sim::experiments::{self, Experiment};
 use swimring_sim::plan::Plan;
 use swimring_sim::plan::profile::Profile;
 use swimring_sim::say;
-use swimring_sim::tools::incidents::{self, Run, Script, Scripts, Sweep};
+use swimring_sim::tools::incidents::{self, Demo, Run, Script, Scripts, Sweep};
 use swimring_sim::tools::mutants::{Mutant, Trial};
 use swimring_sim::tools::scenarios;
 use swimring_sim::tools::shrink::Reduction;
@@ -36,6 +36,15 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Command {
+    /// Runs a partition in both consistency modes, prints what each side saw, and writes a report. Start here.
+    Demo {
+        /// Writes both runs to this file as one HTML page.
+        #[arg(long, value_name = "FILE", default_value = "partition.html")]
+        report: PathBuf,
+        /// The seed for all random choices.
+        #[arg(long, default_value_t = 0)]
+        seed: u64,
+    },
     /// Runs one plan with one seed, and prints what it has cost the callers.
     Run {
         /// The plan file, or `-` for standard input.
@@ -264,6 +273,7 @@ fn main() -> ExitCode {
 
 fn run(cli: &Cli) -> Result<ExitCode, String> {
     match &cli.command {
+        Command::Demo { report, seed } => Ok(demo(report, *seed, cli.json).unwrap_or_else(not_written)),
         Command::Run { plan, seed, trace, report } => {
             let is_plan = |output: &PathBuf| {
                 output.canonicalize().is_ok_and(|output| plan.canonicalize().is_ok_and(|plan| plan == output))
@@ -335,6 +345,20 @@ fn run(cli: &Cli) -> Result<ExitCode, String> {
             try_mutants(&trial, only.as_deref(), patch.as_deref(), cli.json)
         }
     }
+}
+
+/// Prints the results first, so that they are not lost if the report cannot be written.
+fn demo(report: &Path, seed: u64, json: bool) -> Result<ExitCode, String> {
+    if !json {
+        Demo::print_plan();
+    }
+    let demo = Demo::run(seed);
+    let code = demo.print(json);
+    write(report, &demo.page())?;
+    if !json {
+        Demo::print_advice(report);
+    }
+    Ok(code)
 }
 
 /// Where `run` puts its results. It prints the verdict first, so that this is not lost if a file cannot be written.

@@ -206,3 +206,39 @@ fn the_readme_has_the_figures_that_its_incident_prints() {
         assert!(readme.contains(&row), "README.md should have the row {row}");
     }
 }
+
+#[test]
+#[ignore = "slow"]
+fn the_demo_tells_what_each_side_saw_and_writes_one_page_with_both_modes() {
+    let directory = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join("demo");
+    _ = std::fs::remove_dir_all(&directory);
+    std::fs::create_dir(&directory).unwrap();
+    let output = Command::new(env!("CARGO_BIN_EXE_swimring-sim")).arg("demo").current_dir(&directory).output().unwrap();
+    assert_eq!(output.status.code(), Some(0), "{output:?}");
+
+    let text = String::from_utf8(output.stdout).unwrap();
+    let plan = text.split("\n\n").find(|paragraph| paragraph.starts_with("plan 2")).expect("it prints the plan");
+    let manual = std::fs::read_to_string("../docs/incidents.md").unwrap();
+    assert!(manual.contains(&format!("```text\n{plan}\n```")), "the manual shows another plan");
+    let (default, majority) = text.split_once("Majority mode").expect("it runs both modes");
+    let split_brain = "100 % of the keys at once";
+    assert!(default.contains(split_brain) && !default.contains("no majority"), "{default}");
+    assert!(majority.contains("no majority") && !majority.contains(split_brain), "{majority}");
+
+    let page = std::fs::read_to_string(directory.join("partition.html")).expect("the page was written");
+    assert_eq!(page.matches("What each side saw").count(), 2);
+    assert!(!page.contains("<script"));
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_demo_prints_its_results_even_if_the_report_cannot_be_written() {
+    let output = sim(&["--json", "demo", "--seed", "1", "--report", "no/such/directory"]);
+    assert_eq!(output.status.code(), Some(4));
+    let answer = json(&output);
+    assert_eq!(answer["seed"], 1);
+    let [default, majority] = &answer["runs"].as_array().unwrap()[..] else { panic!("two runs are expected") };
+    assert!(default["impact"]["lost_writes"].as_u64() > Some(0), "{default}");
+    assert_eq!(majority["impact"]["lost_writes"], 0);
+    assert_eq!(majority["explanation"]["sides"][0]["name"], "east (n1 and n2)");
+}

@@ -9,6 +9,7 @@ use std::time::Duration;
 use serde_json::json;
 pub use swimring::test_kit::incident::script::Script;
 
+pub use self::demo::Demo;
 pub use self::sweep::{Scripts, Sweep};
 use super::shrink::Reduction;
 use super::text;
@@ -18,6 +19,7 @@ use crate::incident::page::{Heading, page};
 use crate::incident::{Incident, profiles};
 use crate::world::Verdict;
 
+mod demo;
 pub(super) mod sweep;
 
 pub const PROFILES: &[&str] = &profiles::NAMES;
@@ -63,14 +65,19 @@ impl Run {
     }
 
     pub fn page(&self) -> String {
-        let Incident { plan, seed, findings, history, .. } = &self.0;
+        let history = &self.0.history;
+        page(&self.heading(&self.headline(&Impact::of(history))), history)
+    }
+
+    fn heading<'a>(&'a self, verdict: &'a str) -> Heading<'a> {
+        let Incident { plan, seed, findings, .. } = &self.0;
         let violations = findings.violations.iter().map(ToString::to_string).collect();
         let rules = findings
             .rules
             .iter()
             .map(|(rule, count)| [rule.to_string(), count.to_string(), rule.sentence().into()])
             .collect();
-        page(&Heading { verdict: &self.headline(&Impact::of(history)), seed: *seed, plan, violations, rules }, history)
+        Heading { verdict, seed: *seed, plan, violations, rules }
     }
 
     /// Prints the verdict and the impact. Returns the exit code.
