@@ -23,9 +23,26 @@ use swimring_sim::world::{Verdict, World};
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
+/// Ends the help of the program and of `run`. Its lines are short, because a narrow terminal would wrap them.
+const EXAMPLE: &str = "\
+Example: three sites in majority mode, of which one is cut off for 30 s.
+
+  plan 2
+  nodes 2 zone=east ; nodes 2 zone=west ; nodes 1 zone=witness
+  options --majority --expect 5
+  data rate=50 keys=200
+  at 10s cut zone:west for 30s
+  expect lost<=0
+
+Save these lines as sites.plan, and run them:
+
+  swimring-sim run sites.plan --report sites.html
+
+`swimring-sim demo` needs no file. docs/incidents.md describes the plan language.";
+
 /// Runs whole Swimring clusters in virtual time, deterministically.
 #[derive(Parser)]
-#[command(version, about)]
+#[command(version, about, after_help = EXAMPLE)]
 struct Cli {
     /// Prints JSON on standard output: one object, or one per line for `replay`.
     #[arg(long, global = true)]
@@ -46,6 +63,7 @@ enum Command {
         seed: u64,
     },
     /// Runs one plan with one seed, and prints what it has cost the callers.
+    #[command(after_help = EXAMPLE)]
     Run {
         /// The plan file, or `-` for standard input.
         plan: PathBuf,

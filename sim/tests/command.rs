@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::process::{Command, Output, Stdio};
 
 use serde_json::Value;
+use swimring_sim::tools::incidents;
 
 fn sim(arguments: &[&str]) -> Output {
     Command::new(env!("CARGO_BIN_EXE_swimring-sim")).args(arguments).output().expect("the command runs")
@@ -241,4 +242,13 @@ fn the_demo_prints_its_results_even_if_the_report_cannot_be_written() {
     assert!(default["impact"]["lost_writes"].as_u64() > Some(0), "{default}");
     assert_eq!(majority["impact"]["lost_writes"], 0);
     assert_eq!(majority["explanation"]["sides"][0]["name"], "east (n1 and n2)");
+}
+
+#[test]
+fn the_help_has_an_example_plan_that_can_be_copied() {
+    for arguments in [&["--help"][..], &["run", "--help"]] {
+        let help = String::from_utf8(sim(arguments).stdout).unwrap();
+        let example = help.split("\n\n").find(|paragraph| paragraph.trim_start().starts_with("plan 2"));
+        incidents::parse(example.expect("the help has a plan")).unwrap();
+    }
 }
