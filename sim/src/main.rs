@@ -246,7 +246,15 @@ impl Plans {
 
 fn profiles() -> PossibleValuesParser {
     let of_version_1 = Profile::value_variants().iter().filter_map(Profile::to_possible_value);
-    PossibleValuesParser::new(of_version_1.chain(incidents::PROFILES.iter().map(PossibleValue::new)))
+    let of_version_2 = incidents::PROFILES.iter().copied().map(described_profile);
+    PossibleValuesParser::new(of_version_1.chain(of_version_2))
+}
+
+fn described_profile(name: &'static str) -> PossibleValue {
+    match incidents::PROFILE_DESCRIPTIONS.iter().find(|(described, _)| *described == name) {
+        Some((_, description)) => PossibleValue::new(name).help(*description),
+        None => PossibleValue::new(name),
+    }
 }
 
 fn source_of(profile: &str) -> Version<Source, Scripts> {

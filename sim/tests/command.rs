@@ -252,3 +252,13 @@ fn the_help_has_an_example_plan_that_can_be_copied() {
         incidents::parse(example.expect("the help has a plan")).unwrap();
     }
 }
+
+#[test]
+fn the_help_says_what_each_profile_draws() {
+    for command in ["sweep", "determinism", "mutants", "plan"] {
+        let help = String::from_utf8(sim(&[command, "--help"]).stdout).unwrap();
+        for profile in incidents::PROFILES.iter().chain(&["pr"]) {
+            assert!(help.contains(&format!("- {profile}: ")), "{command} --help does not describe {profile}");
+        }
+    }
+}

@@ -23,6 +23,8 @@ mod demo;
 pub(super) mod sweep;
 
 pub const PROFILES: &[&str] = &profiles::NAMES;
+/// The name of each profile, and a line that says what it draws.
+pub const PROFILE_DESCRIPTIONS: &[(&str, &str)] = profiles::descriptions::DESCRIPTIONS;
 
 /// A run that has ended.
 #[derive(Debug)]

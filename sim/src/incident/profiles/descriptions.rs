@@ -1,0 +1,33 @@
+//! What each profile draws, in one line for `--help`.
+
+/// The name of each profile, and its line.
+pub(crate) const DESCRIPTIONS: &[(&str, &str)] = &[
+    ("partitions", "3 to 7 nodes in the default mode, through one to three partitions of 1 to 150 s"),
+    ("majority", "The same partitions in majority mode, after nodes have joined, left, restarted or been replaced"),
+    ("disks", "Power cuts of nodes with persistence, and data files that are missing, old or damaged"),
+    ("work", "Effects, messages, transactions, locks, shards and jobs, through one crash or deploy at a time"),
+    ("overlap", "Two to four faults that overlap, with random options and workloads, in either mode"),
+    ("overlap-default", "Like `overlap`, always in the default mode"),
+    ("overlap-majority", "Like `overlap`, always in majority mode"),
+    ("overlap-synced", "Like `overlap-majority`, with --save-sync, more power cuts, slow disks and late volumes"),
+    ("moves-default", "A join, leave or restart that moves stored data over slow links, mostly with faults meanwhile"),
+    ("moves-synced", "Like `moves-default`, in majority mode with --save-sync"),
+    ("upgrades", "A rolling upgrade that may stop halfway or be rolled back, mostly with the faults of `overlap`"),
+    ("full-default", "Like `overlap-default`, with more stored data than fits into the memory budgets"),
+    ("full-majority", "Like `overlap-majority`, with more stored data than fits into the memory budgets"),
+];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::incident::profiles::NAMES;
+
+    #[test]
+    fn each_profile_has_a_description() {
+        let mut described = Vec::from_iter(DESCRIPTIONS.iter().map(|(name, _)| *name));
+        let mut names = NAMES.to_vec();
+        described.sort_unstable();
+        names.sort_unstable();
+        assert_eq!(described, names);
+    }
+}
