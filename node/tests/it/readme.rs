@@ -18,10 +18,12 @@ const QUICK_START: &str = "Quick start";
 const EXAMPLE: &str = "In your own program";
 const BY_HAND: &str = "Three nodes by hand";
 /// The commands of all other sections of README.md, which other checks cover.
-const NOT_RUN: [&str; 4] = [
+const NOT_RUN: [&str; 5] = [
     // The release workflow runs these two, and `development.rs` runs the program with the image's variables.
     "docker build -f docs/deploy/Containerfile -t swimring:0.1.7 .",
     "docker run --rm -p 127.0.0.1:6379:6379 -p 127.0.0.1:9090:9090 -e SWIMRING_REDIS_PASSWORD=secret swimring:0.1.7 dev",
+    // `sim/tests/command.rs` runs it, and compares the figures of its plan with the table below it.
+    "cargo run -p swimring-sim -- demo",
     // `demo.rs` runs demos.
     "cargo run -- demo",
     // That runs this test.
