@@ -153,7 +153,7 @@ fn check_found_writes(run: &Circumstances<'_>, reader: usize, found: &[usize], f
 }
 
 fn check_expiry(run: &Circumstances<'_>, reader: usize, write: usize, lifetime: Duration, findings: &mut Findings) {
-    let age = run.history.operations[write].time.end..run.history.operations[reader].time.start;
+    let age = run.history.operations[write].time_in_flight().end..run.history.operations[reader].time.start;
     if age.end <= age.start + lifetime + EXPIRY_MARGIN + run.settings.drift_in(lifetime) {
         return findings.pass(Property::ExpiresOnTime);
     }
