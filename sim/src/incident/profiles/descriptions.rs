@@ -8,13 +8,14 @@ pub(crate) const DESCRIPTIONS: &[(&str, &str)] = &[
     ("work", "Effects, messages, transactions, locks, shards and jobs, through one crash or deploy at a time"),
     ("overlap", "Two to four faults that overlap, with random options and workloads, in either mode"),
     ("overlap-default", "Like `overlap`, always in the default mode"),
-    ("overlap-majority", "Like `overlap`, always in majority mode"),
+    ("overlap-majority", "Like `overlap`, always in majority mode, also with job queues and drifting clocks"),
     ("overlap-synced", "Like `overlap-majority`, with --save-sync, more power cuts, slow disks and late volumes"),
     ("moves-default", "A join, leave or restart that moves stored data over slow links, mostly with faults meanwhile"),
     ("moves-synced", "Like `moves-default`, in majority mode with --save-sync"),
-    ("upgrades", "A rolling upgrade that may stop halfway or be rolled back, mostly with the faults of `overlap`"),
-    ("full-default", "Like `overlap-default`, with more stored data than fits into the memory budgets"),
-    ("full-majority", "Like `overlap-majority`, with more stored data than fits into the memory budgets"),
+    ("upgrades", "An upgrade from 0.1.4, 0.1.5 or 0.1.6 that may stop halfway or be rolled back, mostly with faults"),
+    ("full-default", "Like `overlap-default`, with stores that are full, and that evict in half of the plans"),
+    ("full-majority", "Like `overlap-majority`, with stores that are full, and that evict in half of the plans"),
+    ("owners", "Requests for services, routers and the front door in majority mode, while short partitions move"),
 ];
 
 #[cfg(test)]
