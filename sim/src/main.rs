@@ -568,11 +568,14 @@ fn write(path: &Path, text: &str) -> Result<(), String> {
 
 fn print_verdict(json: bool, world: &World, verdict: &Verdict) -> ExitCode {
     let name = verdict.name();
+    let promises = incidents::verdicts_of(world);
     let converged = world.converged_after.map(|after| after.as_millis() as u64);
     if json {
         let answer = serde_json::json!({
             "hash": world.trace.hash(),
             "verdict": name,
+            "safety": promises.safety,
+            "availability": promises.availability,
             "impact": world.impact(),
             "judgement": world.judgement(),
             "violations": world.findings.violations,
@@ -593,6 +596,7 @@ fn print_verdict(json: bool, world: &World, verdict: &Verdict) -> ExitCode {
             world.node_seconds(),
             world.trace.hash()
         );
+        say!("{promises}");
         if let Some(impact) = world.impact() {
             say!("{impact}");
         }

@@ -37,7 +37,8 @@ pub(super) fn shrink_and_save(
     });
     let plan = shrunk.script.to_string();
     let violations = Vec::from_iter(failed.panic);
-    let heading = Heading { verdict: "the test has failed", seed, plan: &plan, violations, rules: Vec::new() };
+    let heading =
+        Heading { verdict: "the test has failed", promises: None, seed, plan: &plan, violations, rules: Vec::new() };
     let files = match save(&heading, &failed.history) {
         Ok(path) => format!("the plan: {0}.plan\nits report: {0}.html", path.display()),
         Err(error) => format!("the plan and its report cannot be saved: {error}"),

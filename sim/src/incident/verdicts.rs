@@ -12,19 +12,27 @@ pub(crate) enum Promise {
     Availability,
 }
 
+/// The verdict on one promise.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Standing {
+#[non_exhaustive]
+pub enum Standing {
+    /// No check has failed.
     Held,
+    /// A check has failed.
     Violated,
     /// A panic has ended the run.
     Unchecked,
 }
 
+/// The verdicts on a run.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Serialize)]
-pub(crate) struct Verdicts {
-    pub(crate) safety: Standing,
-    pub(crate) availability: Standing,
+#[non_exhaustive]
+pub struct Verdicts {
+    /// Whether all answers were right.
+    pub safety: Standing,
+    /// Whether the cluster served and recovered whenever it had to.
+    pub availability: Standing,
 }
 
 /// How many plans of a sweep have broken each promise.

@@ -16,8 +16,9 @@ use super::text;
 use crate::incident::history::History;
 use crate::incident::impact::Impact;
 use crate::incident::page::{Heading, page};
+pub use crate::incident::verdicts::{Standing, Verdicts};
 use crate::incident::{Incident, profiles};
-use crate::world::Verdict;
+use crate::world::{Verdict, World};
 
 mod demo;
 pub(super) mod sweep;
@@ -29,6 +30,11 @@ pub const PROFILE_DESCRIPTIONS: &[(&str, &str)] = profiles::descriptions::DESCRI
 /// A run that has ended.
 #[derive(Debug)]
 pub struct Run(Incident);
+
+/// The verdicts on safety and availability of a `plan 1`.
+pub fn verdicts_of(world: &World) -> Verdicts {
+    world.verdicts()
+}
 
 /// Reads a plan that the simulator can run by itself.
 pub fn parse(text: &str) -> Result<Script, String> {
@@ -56,11 +62,8 @@ impl Run {
     }
 
     fn headline(&self, impact: &Impact) -> String {
-        let has_impact =
-            impact.total.failed + impact.total.stale_reads + impact.total.lost_writes + impact.total.unreachable_writes
-                > 0;
         match self.0.verdict() {
-            Verdict::Clean if has_impact => "the guarantees held, with impact".into(),
+            Verdict::Clean if impact.total.is_noticeable() => "the guarantees held, with impact".into(),
             Verdict::Clean => "the guarantees held".into(),
             _ => format!("violation of {}", self.0.findings.oracle()),
         }
@@ -79,7 +82,7 @@ impl Run {
             .iter()
             .map(|(rule, count)| [rule.to_string(), count.to_string(), rule.sentence().into()])
             .collect();
-        Heading { verdict, seed: *seed, plan, violations, rules }
+        Heading { verdict, promises: Some(self.0.verdicts().to_string()), seed: *seed, plan, violations, rules }
     }
 
     /// Prints the verdict and the impact. Returns the exit code.

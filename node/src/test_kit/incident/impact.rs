@@ -96,6 +96,12 @@ impl Impact {
             remarks
                 .push(format!("the nodes count {} keys that have lost writes in a merge", self.reported_lost_writes));
         }
+        if self.total.unreachable_writes > 0 {
+            let count = self.total.unreachable_writes;
+            remarks.push(format!(
+                "the keys of {count} acknowledged writes are refused at the end, so these may or may not be lost"
+            ));
+        }
         for WorkImpact { name, shards, idle_ms, doubled } in &self.work {
             let idle = seconds(*idle_ms);
             remarks.push(format!(
@@ -110,6 +116,11 @@ impl Impact {
 }
 
 impl Cost {
+    /// Whether anything has gone wrong for a caller, apart from waiting.
+    pub fn is_noticeable(&self) -> bool {
+        self.failed + self.stale_reads + self.lost_writes + self.unreachable_writes > 0
+    }
+
     /// Counts the operations that ended in a period, and the losses that were found in it.
     fn of(history: &History, callers: &Nodes, period: &Period) -> Self {
         let all = || history.operations.iter().filter(|operation| callers.contains(&operation.node));

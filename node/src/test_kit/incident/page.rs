@@ -33,6 +33,8 @@ dt { color: #667; text-align: right; } dd { margin: 0; } ul { margin: 0; padding
 #[derive(Debug)]
 pub struct Heading<'a> {
     pub verdict: &'a str,
+    /// Which of safety and availability have held, if a checker has judged the run.
+    pub promises: Option<String>,
     pub seed: u64,
     pub plan: &'a str,
     pub violations: Vec<String>,
@@ -85,6 +87,7 @@ fn run(name: &str, heading: &Heading<'_>, history: &History) -> String {
     let violations = heading.violations.iter().map(|violation| [violation.clone()]);
     [
         format!("<h1>{}: {}</h1>", escape(name), escape(heading.verdict)),
+        heading.promises.as_ref().map(|promises| format!("<p>{}</p>", escape(promises))).unwrap_or_default(),
         format!(
             "<p class=\"faint\">seed {}, {} nodes, {} s</p>",
             heading.seed,

@@ -111,6 +111,7 @@ impl ModeRun {
 
     fn print(&self) {
         say!("\n== {}: {} ==", self.mode.name, self.headline);
+        say!("{}", self.run.0.verdicts());
         say!("operations: {}", self.impact.total);
         for (rule, count) in &self.run.0.findings.rules {
             say!("{}", rule.describe_uses(*count));
@@ -128,6 +129,8 @@ impl ModeRun {
             "plan": incident.plan,
             "hash": incident.hash,
             "verdict": incident.verdict().name(),
+            "safety": incident.verdicts().safety,
+            "availability": incident.verdicts().availability,
             "violations": Vec::from_iter(incident.findings.violations.iter().map(ToString::to_string)),
             "impact": self.impact,
             "explanation": Explanation::of(&incident.history),

@@ -90,7 +90,10 @@ fn claims_at(history: &History, at_ms: u64) -> Claims {
 }
 
 fn html(history: &History) -> String {
-    page(&Heading { verdict: "held", seed: 0, plan: "", violations: Vec::new(), rules: Vec::new() }, history)
+    page(
+        &Heading { verdict: "held", promises: None, seed: 0, plan: "", violations: Vec::new(), rules: Vec::new() },
+        history,
+    )
 }
 
 #[test]
