@@ -6,6 +6,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use swimring_runtime::host::CALL_TIMEOUT;
 
 use super::script::{Kind, Verb, Way, Who};
 use super::traffic::Reading;
@@ -384,9 +385,12 @@ impl Operation {
         self.outcome == Outcome::Done
     }
 
-    /// When it may have taken effect. A node continues with a command whose client has gone.
+    /// When it may have taken effect. A node continues with a command whose client has gone, and a call that may have run
+    /// can still arrive until its own deadline.
     pub fn time_in_flight(&self) -> Period {
-        self.time.start..self.time.end.max(self.unanswered_until.unwrap_or_default())
+        let may_arrive_for = if self.outcome == Outcome::Unknown { CALL_TIMEOUT } else { Duration::ZERO };
+        let end = self.time.end.max(self.unanswered_until.unwrap_or_default());
+        self.time.start..end.max(self.time.start + may_arrive_for)
     }
 
     pub fn may_have_written(&self) -> bool {

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use swimring_runtime::host::CALL_TIMEOUT;
+
 use super::circumstances::{Circumstances, is_serving};
 use super::slow_disks;
 use crate::incident::anomalies::SNAPSHOT_DELAY;
@@ -11,8 +13,6 @@ use crate::incident::history::{
 use crate::incident::script::{Command, DiskAction};
 use crate::incident::settings::Settings;
 
-/// After this time, the node of a Redis client fails a command, however patient the client is.
-const REDIS_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long new nodes wait for a silent seed.
 const SEEDS_AWAITED_FOR: Duration = Duration::from_secs(30);
 /// The other nodes learn within this time how far a holder has synced its files, apart from the time of the syncs.
@@ -149,6 +149,7 @@ pub(super) fn are_witnesses_behind_snapshots(
 
 /// Whether an operation has waited until its deadline, while data was moving over slow links or disks.
 pub(super) fn has_timed_out_on_slow_link(run: &Circumstances<'_>, operation: &Operation) -> bool {
-    let has_timed_out = operation.time.start + run.settings.deadline.min(REDIS_TIMEOUT) <= operation.time.end;
+    // The node of a Redis client fails a command at the deadline of its own call.
+    let has_timed_out = operation.time.start + run.settings.deadline.min(CALL_TIMEOUT) <= operation.time.end;
     run.settings.has_slow_links && has_timed_out && !run.is_settled(&operation.time)
 }

@@ -208,10 +208,10 @@ fn a_key_that_is_refused_at_the_end_breaks_availability_and_not_safety() {
 fn a_deletion_whose_client_has_given_up_takes_effect_only_while_its_node_works_on_it() {
     let absent = |second| {
         let deleting = Story::of(DEFAULT).at(10).crash(&[N2]).delete(N1).unanswered_until(second).settle();
-        deleting.at(13).update(N1, "a").at(20).read(N1, "")
+        deleting.at(17).update(N1, "a").at(20).read(N1, "")
     };
-    assert!(absent(14).findings().violations.is_empty());
-    absent(12).assert_violates(Property::ValueSurvives);
+    assert!(absent(18).findings().violations.is_empty());
+    absent(16).assert_violates(Property::ValueSurvives);
 }
 
 #[test]
