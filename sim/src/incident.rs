@@ -17,6 +17,7 @@ mod application;
 pub(crate) mod checks;
 mod client;
 pub(crate) mod findings;
+pub(crate) mod known_faults;
 pub(crate) mod profiles;
 pub(crate) mod settings;
 mod stored;
@@ -48,6 +49,7 @@ impl Incident {
         for limit in &script.limits {
             findings.check_limit(history.end, limit.missed_in(&history));
         }
+        findings.conclude(|_| None);
         Self { plan: script.to_string(), seed, hash, packets, panic, findings, history }
     }
 

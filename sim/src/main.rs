@@ -95,6 +95,10 @@ enum Command {
         /// Stops at the first failure.
         #[arg(long)]
         until_failure: bool,
+        /// Fails only for violations that no known fault explains. The others are still counted. Only plans of version 2 have known
+        /// faults, which docs/guarantees.md lists.
+        #[arg(long)]
+        allow_known_faults: bool,
         /// Saves the results in this file. A later sweep with the same file skips the seeds that are done and adds its results.
         /// Use a new file after a code change.
         #[arg(long)]
@@ -231,7 +235,9 @@ impl Plans {
         let seeds = self.seeds.clone();
         Ok(match self.source()? {
             Version::One(source) => Version::One(Extent { source, seeds, jobs: self.jobs }),
-            Version::Two(scripts) => Version::Two(Sweep { scripts, seeds, jobs: self.jobs }),
+            Version::Two(scripts) => {
+                Version::Two(Sweep { scripts, seeds, jobs: self.jobs, allows_known_faults: false })
+            }
         })
     }
 
@@ -338,12 +344,15 @@ fn run(cli: &Cli) -> Result<ExitCode, String> {
             }
             Ok(ExitCode::SUCCESS)
         }
-        Command::Sweep { plans, until_failure, progress } => {
+        Command::Sweep { plans, until_failure, allow_known_faults, progress } => {
             let code = match plans.extent()? {
                 Version::One(extent) => {
                     swimring_sim::tools::sweep::run(&extent, *until_failure, progress.as_deref(), cli.json)
                 }
-                Version::Two(sweep) => sweep.run(*until_failure, progress.as_deref(), cli.json),
+                Version::Two(sweep) => {
+                    let sweep = Sweep { allows_known_faults: *allow_known_faults, ..sweep };
+                    sweep.run(*until_failure, progress.as_deref(), cli.json)
+                }
             };
             code.map_err(|problem| problem.to_string())
         }

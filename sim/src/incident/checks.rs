@@ -10,6 +10,7 @@ mod availability;
 mod circumstances;
 mod detection;
 mod full_stores;
+mod known_faults;
 mod limits;
 mod linearizable;
 mod loss_rules;
@@ -37,6 +38,7 @@ pub(crate) fn check(history: &mut History, settings: Settings) -> Findings {
     reporting::check(&run, &judged, &mut findings);
     rollbacks::check_alarms(&run, &mut findings);
     work::check(&run, &mut findings);
+    findings.conclude(|breach| known_faults::recognise(&run, breach));
 
     allowed.extend(judged.iter().filter_map(|judged| Some((judged.subject(), judged.rule?))));
     for (operation, rule) in allowed {

@@ -7,12 +7,14 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use swimring_membership::ordered::OrderedMap;
 
+use super::anomalies::Miss;
 use super::impact::Missed;
+use super::known_faults::KnownFault;
 use super::script::Measure;
 use super::verdicts::Promise;
 
-/// The most violations of one property that are described. The others are counted.
-const DESCRIBED_MAX: u64 = 3;
+/// The most violations of one property and cause that are described. The others are counted.
+const DESCRIBED_MAX: usize = 3;
 
 /// An enum with a sentence for each variant.
 macro_rules! described {
@@ -122,6 +124,42 @@ pub(crate) struct Violation {
     pub(crate) oracle: Property,
     pub(crate) at_ms: u64,
     pub(crate) message: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) known_fault: Option<KnownFault>,
+}
+
+/// When a check has failed, and for what.
+#[derive(Copy, Clone, Debug)]
+pub(super) struct Evidence {
+    pub(super) at: Duration,
+    pub(super) subject: Subject,
+}
+
+#[derive(Copy, Clone, Debug)]
+pub(super) enum Subject {
+    Cluster,
+    Operation(usize),
+    Miss(Miss),
+}
+
+/// A violation whose cause has not been looked for yet.
+#[derive(Debug)]
+pub(super) struct Breach {
+    pub(super) property: Property,
+    pub(super) evidence: Evidence,
+    message: String,
+}
+
+impl From<Duration> for Evidence {
+    fn from(at: Duration) -> Self {
+        Self { at, subject: Subject::Cluster }
+    }
+}
+
+impl Subject {
+    pub(super) fn at(self, at: Duration) -> Evidence {
+        Evidence { at, subject: self }
+    }
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -138,6 +176,9 @@ pub(crate) struct Findings {
     /// What the `expect` statements that do not hold are about.
     #[serde(default)]
     missed_limits: BTreeSet<Promise>,
+    /// Until [`conclude`](Self::conclude) has put them among the violations.
+    #[serde(skip)]
+    breaches: Vec<Breach>,
 }
 
 impl Property {
@@ -168,17 +209,41 @@ impl Rule {
 }
 
 impl Findings {
-    pub(super) fn check(&mut self, property: Property, at: Duration, holds: bool, message: impl FnOnce() -> String) {
+    pub(super) fn check(
+        &mut self,
+        property: Property,
+        evidence: impl Into<Evidence>,
+        holds: bool,
+        message: impl FnOnce() -> String,
+    ) {
         *self.checks.entry(property).or_default() += 1;
-        if holds {
-            return;
+        if !holds {
+            self.breaches.push(Breach { property, evidence: evidence.into(), message: message() });
         }
-        let count = self.broken.entry(property).or_default();
-        *count += 1;
-        if *count <= DESCRIBED_MAX {
-            self.violations.push(Violation { oracle: property, at_ms: at.as_millis() as u64, message: message() });
-            self.violations.sort_by_key(|violation| violation.at_ms);
+    }
+
+    /// Counts and describes the checks that have failed, each with the known fault that explains it.
+    pub(super) fn conclude(&mut self, recognise: impl Fn(&Breach) -> Option<KnownFault>) {
+        for breach in std::mem::take(&mut self.breaches) {
+            let known_fault = recognise(&breach);
+            let Breach { property: oracle, evidence, message } = breach;
+            *self.broken.entry(oracle).or_default() += 1;
+            let alike =
+                self.violations.iter().filter(|other| other.oracle == oracle && other.known_fault == known_fault);
+            if alike.count() < DESCRIBED_MAX {
+                self.violations.push(Violation { oracle, at_ms: evidence.at.as_millis() as u64, message, known_fault });
+            }
         }
+        self.violations.sort_by_key(|violation| violation.at_ms);
+    }
+
+    pub(crate) fn known_faults(&self) -> BTreeSet<KnownFault> {
+        self.violations.iter().filter_map(|violation| violation.known_fault).collect()
+    }
+
+    /// The violations that no known fault explains.
+    pub(crate) fn new_violations(&self) -> impl Iterator<Item = &Violation> {
+        self.violations.iter().filter(|violation| violation.known_fault.is_none())
     }
 
     pub(super) fn check_limit(&mut self, at: Duration, missed: Option<Missed>) {
@@ -201,11 +266,11 @@ impl Findings {
     pub(super) fn classify(
         &mut self,
         property: Property,
-        at: Duration,
+        evidence: impl Into<Evidence>,
         rule: Option<Rule>,
         message: impl FnOnce() -> String,
     ) {
-        self.check(property, at, rule.is_some(), message);
+        self.check(property, evidence, rule.is_some(), message);
         if let Some(rule) = rule {
             *self.rules.entry(rule).or_default() += 1;
         }
@@ -219,7 +284,8 @@ impl Findings {
 
 impl Display for Violation {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        write!(f, "{} at {:.1} s: {}", self.oracle, self.at_ms as f64 / 1e3, self.message)
+        write!(f, "{} at {:.1} s: {}", self.oracle, self.at_ms as f64 / 1e3, self.message)?;
+        self.known_fault.map_or(Ok(()), |fault| write!(f, " (known fault {fault})"))
     }
 }
 

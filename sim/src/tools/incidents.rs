@@ -13,6 +13,7 @@ pub use self::demo::Demo;
 pub use self::sweep::{Scripts, Sweep};
 use super::shrink::Reduction;
 use super::text;
+use crate::incident::findings::Violation;
 use crate::incident::history::History;
 use crate::incident::impact::Impact;
 use crate::incident::page::{Heading, page};
@@ -102,7 +103,13 @@ impl Run {
         let violations = findings.violations.iter().map(|violation| {
             let words = Vec::from_iter(violation.message.split(|letter: char| !letter.is_alphanumeric()));
             let nodes = Vec::from_iter(names.iter().filter(|name| words.contains(&name.as_str())));
-            json!({ "oracle": violation.oracle, "at_ms": violation.at_ms, "nodes": nodes, "message": violation.message })
+            json!({
+                "oracle": violation.oracle,
+                "at_ms": violation.at_ms,
+                "nodes": nodes,
+                "message": violation.message,
+                "known_fault": violation.known_fault,
+            })
         });
         let statuses = history.statuses.iter().filter(|status| !status.is_probe).map(|status| {
             json!({ "at_ms": status.time.start.as_millis(), "node": names[status.node], "summary": status.summary })
@@ -203,12 +210,16 @@ fn changes_of_nodes(history: &History) -> Vec<(Duration, String)> {
     changes.into_iter().map(|(period, text)| (period.start, text)).collect()
 }
 
-/// Shrinks a script while it violates a property: that with the name `oracle`, or else the first one. `None` if it does not.
+/// Shrinks a script while it violates a property for the same known fault, or for none. That is the property with the name
+/// `oracle`, or else the first one, and a new violation goes before a known one. `None` if the script violates none.
 pub fn shrink(script: &Script, seed: u64, oracle: Option<&str>, is_time_up: &dyn Fn() -> bool) -> Option<Reduction> {
-    let mut broken = Incident::run(script, seed).findings.violations.into_iter().map(|violation| violation.oracle);
-    let property = broken.find(|property| oracle.is_none_or(|oracle| property.to_string() == oracle))?;
+    let findings = Incident::run(script, seed).findings;
+    let mut violations = findings.new_violations().chain(&findings.violations);
+    let kept = violations.find(|violation| oracle.is_none_or(|oracle| violation.oracle.to_string() == oracle))?;
+    let property = kept.oracle;
+    let is_alike = |violation: &Violation| violation.oracle == property && violation.known_fault == kept.known_fault;
     let fails = |smaller: &Script| {
-        (!is_time_up()).then(|| Incident::run(smaller, seed).findings.broken.contains_key(&property))
+        (!is_time_up()).then(|| Incident::run(smaller, seed).findings.violations.iter().any(is_alike))
     };
     let shrunk = crate::incident::shrink::shrink(script.clone(), fails);
     Some(Reduction {

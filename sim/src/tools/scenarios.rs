@@ -49,7 +49,7 @@ pub struct Summary {
 pub fn sweep(family: Family, seeds: Range<u64>, jobs: usize, until_failure: bool) -> Summary {
     let profile = format!("{family:?}").to_lowercase();
     let mut progress = Progress::new(profile.clone());
-    let sweep = Sweep { scripts: Scripts::Profile(profile), seeds, jobs };
+    let sweep = Sweep { scripts: Scripts::Profile(profile), seeds, jobs, allows_known_faults: false };
     sweep.go_on(&mut progress, until_failure, None).expect("no file is written");
     let sweep = progress.sum;
     Summary { family, seeds: sweep.plans, checks: checks(family, &sweep.oracles), sweep }

@@ -3,7 +3,7 @@
 use super::circumstances::{Circumstances, Phase, is_serving};
 use super::detection::{self, Change};
 use super::{full_stores, limits, slow_disks};
-use crate::incident::findings::{Findings, Property, Rule};
+use crate::incident::findings::{Findings, Property, Rule, Subject};
 use crate::incident::history::{Links, NodeState, Nodes, Operation, Outcome, Process, Snapshot, overlap};
 use crate::incident::script::Verb;
 
@@ -21,7 +21,7 @@ pub(super) fn check(run: &Circumstances<'_>, findings: &mut Findings) -> Vec<(us
             continue;
         }
         let rule = rule_for(run, &changes, operation);
-        findings.classify(Property::Serves, operation.time.start, rule, || {
+        findings.classify(Property::Serves, Subject::Operation(number).at(operation.time.start), rule, || {
             format!("{} has failed between ready nodes, after the time of detection", run.history.describe(number))
         });
         allowed.extend(rule.map(|rule| (number, rule)));

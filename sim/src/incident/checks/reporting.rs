@@ -7,7 +7,7 @@ use super::circumstances::{Circumstances, Phase};
 use super::values::Judged;
 use super::{full_stores, limits, slow_disks};
 use crate::incident::anomalies::SNAPSHOT_DELAY;
-use crate::incident::findings::{Findings, Property, Rule};
+use crate::incident::findings::{Findings, Property, Rule, Subject};
 use crate::incident::history::{Operation, Period, SetAside, Snapshot, Status, overlap};
 use crate::incident::script::Verb;
 
@@ -138,7 +138,7 @@ impl Aftermath<'_> {
         let is_restored = limits::are_witnesses_behind_snapshots(self.run, &witnesses, &trouble, status);
         let rule = is_forgotten.then_some(Rule::Forgotten).or(is_covered_up.then_some(Rule::NewSeeds));
         let rule = rule.or(is_restored.then_some(Rule::RestoredMajority));
-        findings.classify(Property::StatusTells, status.time.end, rule, || {
+        findings.classify(Property::StatusTells, Subject::Miss(loss.miss).at(status.time.end), rule, || {
             format!("{} is lost, and the status says: {}", self.run.history.describe(loss.miss.write), status.summary)
         });
     }

@@ -8,7 +8,7 @@ use super::full_stores;
 use super::linearizable::{self, Search};
 use super::loss_rules::Case;
 use crate::incident::anomalies::{EXPIRY_MARGIN, Miss, is_acknowledged_write};
-use crate::incident::findings::{Findings, Property, Rule};
+use crate::incident::findings::{Findings, Property, Rule, Subject};
 use crate::incident::history::{Found, Operation, overlap};
 use crate::incident::script::{Kind, Verb};
 use crate::incident::settings::lifetime;
@@ -80,7 +80,7 @@ fn classify(run: &Circumstances<'_>, &Judged { miss, rule }: &Judged, findings: 
         _ if case.write.verb == Verb::Delete => Property::DeletionSurvives,
         _ => Property::ValueSurvives,
     };
-    findings.classify(property, case.reader.time.end, rule, || {
+    findings.classify(property, Subject::Miss(miss).at(case.reader.time.end), rule, || {
         let how = match miss.is_loss {
             true if case.reader.is_done() => "shows the loss of",
             true => "is the last read, and cannot reach",
@@ -109,7 +109,8 @@ fn check_contents(run: &Circumstances<'_>, key: usize, kind: Kind, findings: &mu
         }
         match &operation.found {
             Some(Found::HalfOf(write)) => {
-                findings.classify(Property::Atomic, ended, rule_for_half(run, key, *write, operation), describe)
+                let evidence = Subject::Operation(*write).at(ended);
+                findings.classify(Property::Atomic, evidence, rule_for_half(run, key, *write, operation), describe)
             }
             Some(Found::Count(count)) => check_count(run, key, number, *count, findings),
             Some(Found::Writes(found)) => {
@@ -136,7 +137,12 @@ fn check_count(run: &Circumstances<'_>, key: usize, reader: usize, count: u64, f
     let sent = updates.count() as u64;
     let message = || format!("{}, but only {possible} can have run", run.history.describe(reader));
     findings.check(Property::AtMostOnce, ended, count <= sent, message);
-    findings.check(Property::RefusalIsFinal, ended, count <= possible || sent < count, message);
+    findings.check(
+        Property::RefusalIsFinal,
+        Subject::Operation(reader).at(ended),
+        count <= possible || sent < count,
+        message,
+    );
 }
 
 fn check_found_writes(run: &Circumstances<'_>, reader: usize, found: &[usize], findings: &mut Findings) {
@@ -149,7 +155,8 @@ fn check_found_writes(run: &Circumstances<'_>, reader: usize, found: &[usize], f
     let repeated = found.iter().find(|write| !seen.insert(**write));
     findings.check(Property::AtMostOnce, ended, repeated.is_none(), || message(repeated, " once too often"));
     let refused = found.iter().find(|write| !run.history.operations[**write].may_have_written());
-    findings.check(Property::RefusalIsFinal, ended, refused.is_none(), || message(refused, ""));
+    let evidence = Subject::Operation(refused.copied().unwrap_or(reader)).at(ended);
+    findings.check(Property::RefusalIsFinal, evidence, refused.is_none(), || message(refused, ""));
 }
 
 fn check_expiry(run: &Circumstances<'_>, reader: usize, write: usize, lifetime: Duration, findings: &mut Findings) {
@@ -218,9 +225,12 @@ fn check_order(run: &Circumstances<'_>, key: usize, kind: Kind, findings: &mut F
         let episode = run.with_episodes(&operation.time);
         let is_judged_as_miss = run.operations_of(key).any(|(_, read)| read.is_stale && overlap(&read.time, &episode));
         if !is_judged_as_miss {
-            findings.classify(property, operation.time.end, rule_for_disorder(run, key, operation), || {
-                format!("no order of the operations explains {}", run.history.describe(number))
-            });
+            findings.classify(
+                property,
+                Subject::Operation(number).at(operation.time.end),
+                rule_for_disorder(run, key, operation),
+                || format!("no order of the operations explains {}", run.history.describe(number)),
+            );
         }
         assert!(after < Some(episode.end), "a resumed search fails only at a later operation");
         after = Some(episode.end);

@@ -10,6 +10,7 @@ use twox_hash::XxHash3_64;
 
 use crate::incident::findings::{Property, Rule};
 use crate::incident::impact::Impact;
+use crate::incident::known_faults::KnownFault;
 use crate::incident::script::{Measure, Script};
 use crate::incident::verdicts::Tally;
 use crate::incident::{Incident, profiles};
@@ -33,6 +34,8 @@ pub struct Sweep {
     pub scripts: Scripts,
     pub seeds: Range<u64>,
     pub jobs: usize,
+    /// Whether a plan passes if known faults explain all its violations.
+    pub allows_known_faults: bool,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -45,6 +48,13 @@ pub(in crate::tools) struct Summary {
     crashes: u64,
     #[serde(default)]
     broke: Tally,
+    /// How many plans have met each known fault, and the lowest of their seeds.
+    #[serde(default)]
+    known_faults: OrderedMap<KnownFault, Sightings>,
+    /// How many of the plans with violations have one that no known fault explains.
+    #[serde(default)]
+    new_violations: u64,
+    /// Without the plans that only meet known faults, if the sweep allows these.
     failures: Vec<Failure>,
     /// The steps that have hit something, by their first word.
     faults: OrderedMap<String, u64>,
@@ -58,6 +68,12 @@ pub(in crate::tools) struct Summary {
     node_seconds: f64,
     wall_s: f64,
     totals: OrderedMap<String, u64>,
+}
+
+#[derive(Copy, Clone, Debug, Serialize, Deserialize)]
+struct Sightings {
+    plans: u64,
+    first_seed: u64,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -117,7 +133,7 @@ impl Sweep {
         } else {
             summary.print();
         }
-        let code = if summary.crashes > 0 { FAILED } else { u8::from(summary.failed() > 0) };
+        let code = if summary.crashes > 0 { FAILED } else { u8::from(self.failed_in(&summary) > 0) };
         Ok(kept.map_or_else(|problem| problem.exit_code(), |()| ExitCode::from(code)))
     }
 
@@ -129,18 +145,24 @@ impl Sweep {
     ) -> Result<(), ProgressError> {
         progress.sum.profile = self.scripts.name();
         let before = progress.sum.wall_s;
-        let seeds = if until_failure && progress.sum.failed() > 0 { 0..0 } else { self.seeds.clone() };
+        let seeds = if until_failure && self.failed_in(&progress.sum) > 0 { 0..0 } else { self.seeds.clone() };
         let run = |seed| Incident::run(&self.scripts.script(seed), seed);
         progress.go_through(seeds, self.jobs, kept_in, run, |sum, seed, incident, now| {
             sum.add(&incident);
-            sum.add_failure(&incident, self.scripts.replay(seed));
+            if !self.allows_known_faults || incident.findings.new_violations().next().is_some() {
+                sum.list_failure(&incident, self.scripts.replay(seed));
+            }
             sum.wall_s = before + now;
             Step {
                 say: None,
-                remark: format!("{} failed, ", sum.failed()),
-                is_enough: until_failure && sum.failed() > 0,
+                remark: format!("{} failed, ", self.failed_in(sum)),
+                is_enough: until_failure && self.failed_in(sum) > 0,
             }
         })
+    }
+
+    fn failed_in(&self, summary: &Summary) -> u64 {
+        if self.allows_known_faults { summary.new_violations + summary.crashes } else { summary.failed() }
     }
 
     /// Like [`determinism::compare`], without flipped bits.
@@ -179,6 +201,7 @@ impl Summary {
         let cost = Impact::of(history).total;
         self.plans += 1;
         self.broke.add(incident.verdicts());
+        self.add_violations(incident);
         self.calls += cost.operations;
         self.node_seconds += incident.node_seconds();
         self.undecided_keys += findings.undecided.len();
@@ -193,14 +216,25 @@ impl Summary {
         }
     }
 
-    fn add_failure(&mut self, incident: &Incident, replay: String) {
-        let violations = Vec::from_iter(incident.findings.violations.iter().map(ToString::to_string));
-        let Some(message) = violations.first().cloned() else { return };
+    fn add_violations(&mut self, incident: &Incident) {
         if incident.panic.is_some() {
-            self.crashes += 1
-        } else {
-            self.violations += 1
+            self.crashes += 1;
+            return;
         }
+        self.violations += u64::from(!incident.findings.violations.is_empty());
+        self.new_violations += u64::from(incident.findings.new_violations().next().is_some());
+        for fault in incident.findings.known_faults() {
+            let sightings = self.known_faults.entry(fault).or_insert(Sightings { plans: 0, first_seed: incident.seed });
+            sightings.plans += 1;
+            sightings.first_seed = sightings.first_seed.min(incident.seed);
+        }
+    }
+
+    fn list_failure(&mut self, incident: &Incident, replay: String) {
+        let findings = &incident.findings;
+        let Some(first) = findings.new_violations().next().or(findings.violations.first()) else { return };
+        let message = first.to_string();
+        let violations = Vec::from_iter(findings.violations.iter().map(ToString::to_string));
         let steps = incident.plan.lines().map(str::to_owned).collect();
         self.failures.push(Failure {
             seed: incident.seed,
@@ -223,6 +257,10 @@ impl Summary {
             "{plans} plans on whole nodes: {violations} violations, {crashes} crashes; {node_seconds:.0} node-seconds in {wall_s:.1} s"
         );
         say!("{}", self.broke);
+        say!("plans with a violation that no known fault explains: {}", self.new_violations);
+        for (fault, Sightings { plans, first_seed }) in &self.known_faults {
+            say!("plans with the known fault {fault}: {plans} (seed {first_seed})");
+        }
         let faults = Vec::from_iter(self.faults.iter().map(|(kind, count)| format!("{kind} {count}")));
         say!("faults that took effect: {}", faults.join(", "));
         say!("impact of a plan, of {} operations in all:", self.calls);

@@ -1,0 +1,180 @@
+//! Recognises the known fault behind a violation. Each needs the circumstances of its cause, so that it hides nothing else.
+
+use std::time::Duration;
+
+use swimring::Eviction;
+
+use super::circumstances::Circumstances;
+use super::full_stores;
+use super::loss_rules::Case;
+use crate::incident::findings::{Breach, Property, Subject};
+use crate::incident::history::{NodeState, Operation, Outcome, Period, Process, Snapshot, Volume, overlap};
+use crate::incident::known_faults::KnownFault;
+use crate::incident::script::{Kind, Verb};
+
+/// A majority's lease, and the time for which a partition that has moved can matter to it.
+const LEASE: Duration = Duration::from_secs(4);
+
+pub(super) fn recognise(run: &Circumstances<'_>, breach: &Breach) -> Option<KnownFault> {
+    let inquiry = Inquiry { run, property: breach.property, at: breach.evidence.at, subject: breach.evidence.subject };
+    let of_majority = || inquiry.of_late_volumes().or_else(|| inquiry.of_leases());
+    let of_mode = if run.settings.has_majority_rule { of_majority() } else { inquiry.of_refused_replicas() };
+    of_mode.or_else(|| inquiry.of_torn_transaction())
+}
+
+struct Inquiry<'a> {
+    run: &'a Circumstances<'a>,
+    property: Property,
+    at: Duration,
+    subject: Subject,
+}
+
+impl<'a> Inquiry<'a> {
+    fn case(&self) -> Option<Case<'a>> {
+        if let Subject::Miss(miss) = self.subject { Some(Case::new(self.run, miss)) } else { None }
+    }
+
+    fn operation(&self) -> Option<&'a Operation> {
+        if let Subject::Operation(number) = self.subject { Some(&self.run.history.operations[number]) } else { None }
+    }
+
+    fn moment(&self) -> Period {
+        self.at..self.at
+    }
+}
+
+/// Majority mode.
+impl Inquiry<'_> {
+    fn of_late_volumes(&self) -> Option<KnownFault> {
+        if self.is_due_to_interim_cluster() {
+            return Some(KnownFault::EmptyVolumesFoundASecondCluster);
+        }
+        let is_wait = matches!(self.property, Property::Recovers | Property::GapsClose | Property::Reachable);
+        let now = self.run.around(&self.moment()).last()?;
+        if !is_wait || !self.has_mounted_over_stand_in(|_| true) {
+            return None;
+        }
+        let lacks_votes =
+            now.nodes.iter().all(|node| !node.is_ready) && self.has_mounted_over_stand_in(|node| node.has_vote);
+        let has_gap = now.nodes.iter().any(|node| node.has_gap);
+        lacks_votes
+            .then_some(KnownFault::StandInsTakeTheMajorityWithThem)
+            .or(has_gap.then_some(KnownFault::LateVolumesHideTheirStandIns))
+    }
+
+    fn is_due_to_interim_cluster(&self) -> bool {
+        let run = self.run;
+        match (self.property, self.case(), self.operation()) {
+            (Property::StatusTells, ..) => false,
+            (_, Some(case), _) => case.is_due_to_interim_cluster(),
+            (Property::Linearizable | Property::LockIsExclusive, _, Some(operation)) => {
+                operation.key.is_some_and(|key| run.has_interim_cluster(&run.since_settled_read(key, operation)))
+            }
+            (Property::MessageArrives, ..) => run.has_interim_cluster(&(Duration::ZERO..self.at)),
+            (Property::RunsOnce, ..) => run.has_interim_cluster(&run.with_episodes(&self.moment())),
+            (
+                Property::OneOwner
+                | Property::OneSideServes
+                | Property::MinorityRefuses
+                | Property::MinorityIsUnready
+                | Property::MinorityRunsNoTimer
+                | Property::MajorityServes,
+                ..,
+            ) => {
+                run.phases.iter().any(|phase| phase.period.contains(&self.at) && run.has_interim_cluster(&phase.period))
+            }
+            _ => false,
+        }
+    }
+
+    /// Whether a node has run on an empty state directory, which its volume has hidden since.
+    fn has_mounted_over_stand_in(&self, holds: fn(&NodeState) -> bool) -> bool {
+        let is_stand_in = |node: &NodeState| node.process.exists() && node.volume == Volume::Absent && holds(node);
+        let earlier = self.run.history.during(&(Duration::ZERO..self.at));
+        let mut stand_ins = earlier.iter().flat_map(|now| now.nodes_with(is_stand_in));
+        stand_ins.any(|node| earlier.last().is_some_and(|now| !now.nodes[node].lacks_volume()))
+    }
+
+    fn of_leases(&self) -> Option<KnownFault> {
+        match self.property {
+            Property::OneOwner if self.has_partition_moved() => Some(KnownFault::MovingPartitionMakesTwoOwners),
+            Property::Serves if self.has_keyless_host_vanished() => Some(KnownFault::HostVanishesAsItGivesUpItsKeys),
+            _ => None,
+        }
+    }
+
+    /// Whether two different partitions have followed each other within the last two leases.
+    fn has_partition_moved(&self) -> bool {
+        let recently = self.at.saturating_sub(2 * LEASE)..self.at;
+        let phases = self.run.phases.iter().filter(|phase| overlap(&phase.period, &recently) && phase.has_faults());
+        let partitions = Vec::from_iter(phases.map(|phase| Vec::from_iter(phase.nodes.iter().map(|(_, links)| links))));
+        partitions.windows(2).any(|pair| pair[0] != pair[1])
+    }
+
+    /// Whether a node has just crashed that was no longer ready.
+    fn has_keyless_host_vanished(&self) -> bool {
+        let Some(operation) = self.operation() else { return false };
+        let recently = operation.time.start.saturating_sub(LEASE)..operation.time.end;
+        self.run.ends_in(&recently).any(|end| {
+            let last = &self.run.history.during(&(end.at..end.at))[0].nodes[end.node];
+            let steps = self.run.history.steps.iter().filter(|step| step.nodes.contains(&end.node));
+            let mut drains = steps.filter(|step| step.text.starts_with("cordon") || step.text.starts_with("power-cut"));
+            let is_draining = drains
+                .any(|step| step.periods.iter().any(|period| overlap(period, &(end.at.saturating_sub(LEASE)..end.at))));
+            end.is_loss && (is_draining || last.process == Process::Leaving)
+        })
+    }
+}
+
+/// Full stores.
+impl Inquiry<'_> {
+    fn of_torn_transaction(&self) -> Option<KnownFault> {
+        let write = self.operation().filter(|_| self.property == Property::Atomic)?;
+        let is_transfer = write.key.is_some_and(|key| self.run.history.keys[key].kind == Some(Kind::Transfer));
+        let is_torn =
+            is_transfer && !write.is_done() && full_stores::has_full_holder(self.run, write, &write.time_in_flight());
+        is_torn.then_some(KnownFault::FullNodeTearsATransaction)
+    }
+
+    fn of_refused_replicas(&self) -> Option<KnownFault> {
+        let run = self.run;
+        match self.property {
+            Property::ShutdownEnds | Property::Recovers => {
+                let has_leaver = |now: &Snapshot| now.nodes.iter().any(|node| node.process == Process::Leaving);
+                let is_kept = run.around(&self.moment()).iter().any(has_leaver)
+                    && full_stores::has_full_node(run, &self.moment());
+                is_kept.then_some(KnownFault::FullClusterKeepsALeavingNode)
+            }
+            Property::RefusalIsFinal => self.may_be_refused_retry().then_some(KnownFault::RefusedWriteTakesEffect),
+            _ => self.of_missed_write(&self.case()?),
+        }
+    }
+
+    /// Whether a full store has refused a write of the key during a partition or a failover.
+    fn may_be_refused_retry(&self) -> bool {
+        let key = self.operation().and_then(|operation| operation.key);
+        let mut writes = key.into_iter().flat_map(|key| self.run.operations_of(key));
+        writes.any(|(_, write)| write.outcome == Outcome::Full && !self.run.is_settled(&write.time))
+    }
+
+    fn of_missed_write(&self, case: &Case<'_>) -> Option<KnownFault> {
+        let run = self.run;
+        let since_write = case.write.time.start..self.at;
+        if !full_stores::has_full_node(run, &since_write) {
+            return None;
+        }
+        let has_leaver = |now: &Snapshot| now.nodes.iter().any(|node| node.process == Process::Leaving);
+        let has_lost_node = run.ends_in(&since_write).next().is_some() || run.splits_in(&since_write).next().is_some();
+        match self.property {
+            Property::StatusTells => Some(KnownFault::LossInAFullClusterIsNotReported),
+            Property::NoOverwrittenValue => Some(KnownFault::CacheReturnsAnOverwrittenValue),
+            _ if case.write.verb == Verb::Delete && run.around(&since_write).iter().any(has_leaver) => {
+                Some(KnownFault::DeletedValueReturnsInAFullCluster)
+            }
+            _ if run.settings.eviction != Eviction::None && has_lost_node => {
+                Some(KnownFault::CacheAcknowledgesWithoutAReplica)
+            }
+            _ => None,
+        }
+    }
+}
