@@ -269,6 +269,8 @@ impl Clients {
         self.stage.wait_until(GAPS_CLOSE_WITHIN, || self.holds(|now| now.nodes.iter().all(|node| !node.has_gap))).await;
         if script.data.kinds.contains(&Kind::Order) {
             self.stage.wait_until(OUTBOXES_EMPTY_WITHIN, || self.stage.are_outboxes_empty()).await;
+            let are_empty = self.stage.are_outboxes_empty();
+            self.stage.history().has_waiting_messages = !are_empty;
         }
         if script.work.iter().any(|work| matches!(work, Work::Tasks { .. })) {
             sleep(TASKS_START_WITHIN).await;

@@ -46,6 +46,8 @@ pub struct History {
     pub traffic: Vec<Reading>,
     /// The lost writes that all processes have counted.
     pub reported_lost_writes: u64,
+    /// Whether effects or messages were still waiting when the run ended.
+    pub has_waiting_messages: bool,
     pub end: Duration,
 }
 

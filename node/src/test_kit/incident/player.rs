@@ -41,6 +41,8 @@ pub(in crate::test_kit) struct StageState {
     load: Option<(Load, Nodes)>,
     /// The index in the history of each ring, by its digest.
     rings: OrderedMap<u128, usize>,
+    /// The nodes whose stores were nearly full since the last snapshot.
+    full_stores: Nodes,
     /// While a script with sizes plays.
     metering: Option<Metering>,
 }

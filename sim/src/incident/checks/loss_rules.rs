@@ -41,6 +41,10 @@ impl<'a> Case<'a> {
     }
 
     pub(super) fn rule(&self) -> Option<Rule> {
+        // This comes first, because no node reports or counts an eviction as a loss.
+        if self.may_be_evicted() && !self.is_overwritten_value_of_cache() {
+            return Some(Rule::Evicted);
+        }
         let of_all_modes =
             || self.rule_of_late_volumes().or_else(|| self.rule_of_lost_holders()).or_else(|| self.rule_of_operators());
         if self.run.settings.has_majority_rule {
@@ -53,11 +57,19 @@ impl<'a> Case<'a> {
             .or_else(forgotten)
             .or_else(|| self.rule_of_crashed_side())
             .or_else(|| self.rule_of_refused_replicas())
+            .or_else(|| self.rule_of_missed_eviction())
     }
 
     fn rule_of_refused_replicas(&self) -> Option<Rule> {
         let is_lost = full_stores::has_lost_only_holder(self.run, self.key, self.write, self.period.end);
-        (is_lost && !self.is_overwritten_value_of_cache()).then_some(Rule::StoreFull)
+        (is_lost && !self.is_overwritten_value_of_cache() || self.is_replica_beyond_partition())
+            .then_some(Rule::StoreFull)
+    }
+
+    /// The replica for a full holder goes to another node. A side that has only that holder does not know what it lacks.
+    fn is_replica_beyond_partition(&self) -> bool {
+        let is_apart = !self.miss.is_loss && self.run.has_two_sides(&self.reader.time);
+        is_apart && full_stores::has_full_holder(self.run, self.write, &self.write.time)
     }
 
     /// Whether a key that may be evicted shows a value from before the write. An eviction leaves nothing of that.
@@ -70,17 +82,15 @@ impl<'a> Case<'a> {
         full_stores::is_evictable(self.run, self.kind) && first.is_some_and(is_older)
     }
 
-    fn rule_of_evictions(&self) -> Option<Rule> {
-        if !self.reader.is_done() || !full_stores::may_evict(self.run, self.kind, self.write, &self.unseen) {
-            return None;
-        }
-        if !self.is_overwritten_value_of_cache() {
-            return Some(Rule::Evicted);
-        }
-        // A node that was unreachable keeps its value, and an eviction leaves only a brief tombstone.
-        let has_missed_eviction = self.run.has_two_sides(&self.period)
-            || !self.run.settings.has_majority_rule && self.run.settings.saves && self.has_returned_with_files();
-        has_missed_eviction.then_some(Rule::EvictedReturns)
+    pub(super) fn may_be_evicted(&self) -> bool {
+        self.reader.is_done() && full_stores::may_evict(self.run, self.kind, self.write, &self.unseen)
+    }
+
+    /// A node that was unreachable keeps its value, and an eviction leaves only a brief tombstone.
+    fn rule_of_missed_eviction(&self) -> Option<Rule> {
+        let was_away =
+            self.run.has_two_sides(&self.period) || self.run.settings.saves && self.has_returned_with_files();
+        (self.may_be_evicted() && was_away).then_some(Rule::EvictedReturns)
     }
 
     fn has_returned_with_files(&self) -> bool {
@@ -195,9 +205,6 @@ impl<'a> Case<'a> {
     }
 
     fn rule_of_operators(&self) -> Option<Rule> {
-        if let Some(rule) = self.rule_of_evictions() {
-            return Some(rule);
-        }
         if lifetime(self.kind).is_some() && self.run.has_restarted_with_wrong_clocks(&self.period) {
             return Some(Rule::WrongClocks);
         }

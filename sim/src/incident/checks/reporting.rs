@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::circumstances::{Circumstances, Phase};
+use super::loss_rules::Case;
 use super::values::Judged;
 use super::{full_stores, limits, slow_disks};
 use crate::incident::anomalies::SNAPSHOT_DELAY;
@@ -157,7 +158,12 @@ impl Aftermath<'_> {
         }
         let has_lost_merge = |judged: &&Judged| {
             let is_now = self.shows_now(judged);
-            judged.miss.is_loss && is_now && matches!(judged.rule, Some(Rule::LaterWrite | Rule::GapWrite))
+            // A cache may have evicted the value before the merge.
+            let is_cached = Case::new(self.run, judged.miss).may_be_evicted();
+            judged.miss.is_loss
+                && is_now
+                && !is_cached
+                && matches!(judged.rule, Some(Rule::LaterWrite | Rule::GapWrite))
         };
         let writes = Vec::from_iter(judged.iter().filter(has_lost_merge).map(|judged| judged.miss.write));
         let Some(first) = writes.iter().min() else { return };

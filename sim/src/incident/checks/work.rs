@@ -94,16 +94,24 @@ fn check_messages(run: &Circumstances<'_>, keys: [usize; 2], findings: &mut Find
     let Some(first) = sent.get(equal).into_iter().chain(received.get(equal)).min() else {
         return findings.pass(Property::MessageArrives);
     };
+    let may_wait = equal == received.len() && is_inbox_full(run, keys[1]);
     // The fault that explains the first difference need not explain a later message that only one of the values has.
     let unmatched = sent.iter().chain(received).filter(|write| sent.contains(write) != received.contains(write));
     let last = unmatched.max().filter(|last| *last != first);
     for &write in [first].into_iter().chain(last) {
-        let rule = rule_for_message(run, keys, &run.history.operations[write]);
+        let rule = rule_for_message(run, keys, &run.history.operations[write]).or(may_wait.then_some(Rule::StoreFull));
         findings.classify(Property::MessageArrives, run.history.end, rule, || {
             let write = run.history.describe(write);
             format!("{} messages were sent and {} received; they differ at {write}", sent.len(), received.len())
         });
     }
+}
+
+/// A message then waits in the outbox of its sender.
+fn is_inbox_full(run: &Circumstances<'_>, inbox: usize) -> bool {
+    let last_read = run.operations_of(inbox).next_back();
+    let is_full = last_read.is_some_and(|(_, read)| full_stores::has_full_holder(run, read, &read.time));
+    is_full && run.history.has_waiting_messages
 }
 
 fn rule_for_message(run: &Circumstances<'_>, keys: [usize; 2], write: &Operation) -> Option<Rule> {

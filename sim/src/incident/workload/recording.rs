@@ -52,6 +52,9 @@ impl Clients {
         let mut in_flight = InFlight { stage, number: request.uses_redis().then_some(number) };
         let mut answer = request.run().await;
         in_flight.number = None;
+        if self.settings.has_small_stores && request.verb != Verb::Read {
+            stage.note_full_stores();
+        }
         gap_reports.extend(stage.gap_reports(&request.node, &request.key));
 
         let now = stage.now();

@@ -68,6 +68,16 @@ impl Stage {
         history.end = at;
     }
 
+    /// Lets the next snapshot show the stores that are full now. Connections and logs can fill one for less time than
+    /// lies between two snapshots.
+    pub fn note_full_stores(&self) {
+        for number in self.sim.numbers() {
+            if self.sim.node(number).values.store().is_some_and(is_nearly_full) {
+                self.sim.shared().lock().stage.full_stores.insert(number);
+            }
+        }
+    }
+
     fn record_set_aside(&self, node: usize) {
         let report = self.sim.node(node).values.store().and_then(Store::saving_report);
         let Some(report) = report.filter(|report| !report.is_loading) else { return };
@@ -93,6 +103,7 @@ impl Stage {
         let view = node.view();
         let store = node.values.store();
         let standing = node.host.calls().majority.as_ref().map(|majority| majority.standing()).unwrap_or_default();
+        let was_nearly_full = self.sim.shared().lock().stage.full_stores.remove(&number);
         let suspects = view.members().filter(|member| member.is_in_service() && member.state == State::Suspect);
         NodeState {
             process,
@@ -114,7 +125,7 @@ impl Stage {
             has_gap: store.is_some_and(|store| !store.gap_members().is_empty()),
             awaits_nodes: store.is_some_and(Store::is_awaiting_nodes),
             has_dropped_tombstones: store.is_some_and(|store| store.dropped_tombstones().deletions > 0),
-            is_nearly_full: store.is_some_and(is_nearly_full),
+            is_nearly_full: was_nearly_full || store.is_some_and(is_nearly_full),
             era: view.agreement().and_then(|agreement| Some(agreement.lists.as_ref()?.era())),
             volume: disk.volume(),
             sync_time: disk.sync_time(),

@@ -72,8 +72,16 @@ fn a_full_store_tears_no_transaction_but_a_cache_evicts_its_keys_one_by_one() {
 }
 
 #[test]
-fn a_full_store_loses_no_message() {
+fn a_full_store_lets_a_message_wait_and_loses_none() {
     let lost = |story: Story| story.fill(ALL).order(N1, "a").read(N1, "a").read_inbox(N1, "");
     lost(cache("allkeys-lru", Kind::Order)).assert_allowed_by(Rule::Evicted);
+    lost(Story::of(SMALL).kind(Kind::Order)).with_waiting_messages().assert_allowed_by(Rule::StoreFull);
     lost(Story::of(SMALL).kind(Kind::Order)).assert_violates(Property::MessageArrives);
+}
+
+#[test]
+fn a_side_may_lack_an_earlier_write_only_if_its_holder_was_too_full_for_the_replica() {
+    let apart = |story: Story| story.update(N1, "a").at(10).partition(&[N2], &[N1, N3]).read(N2, "");
+    apart(Story::of(SMALL).fill(&[N2])).assert_allowed_by(Rule::StoreFull);
+    apart(Story::of(SMALL)).assert_violates(Property::ReadsAreFresh);
 }

@@ -221,6 +221,11 @@ impl Story {
         self
     }
 
+    pub(super) fn with_waiting_messages(mut self) -> Self {
+        self.history.has_waiting_messages = true;
+        self
+    }
+
     pub(super) fn count_lost_writes(mut self, keys: u64) -> Self {
         self.cluster.reported_lost_writes += keys;
         self.observe(false)
