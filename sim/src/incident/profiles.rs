@@ -7,6 +7,7 @@ use swimring_membership::Rng;
 use super::script::words::time;
 use super::script::{Action, Link, ProcessAction, Quality, Script, Way, Who};
 
+mod caches;
 pub(crate) mod descriptions;
 mod disks;
 mod moves;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Draft, Mode, who};
+use super::{Draft, Mode, caches, who};
 use crate::incident::script::words::time;
 use crate::incident::script::{Kind, Release, Who};
 
@@ -87,12 +87,15 @@ fn set_kinds(draft: &mut Draft, kinds: &[Kind]) {
     draft.add(format!("data kinds={words}"));
 }
 
-/// The same faults, with more values than fit into the budgets of the nodes.
+/// The same faults, with more values than fit into the budgets of the nodes. A quarter of the plans have a single fault.
 pub(super) fn draw_full(draft: &mut Draft, mode: Mode) {
+    if draft.vary(|draft| draft.percent(25)) {
+        return caches::draw(draft, mode);
+    }
     let mut kinds = add_cluster_and_faults(draft, mode);
     let budget_kib = draft.pick(&[256, 384]);
     // Six nodes have room for about two and a half budgets of values.
-    let stored_budgets = draft.vary(|draft| if draft.percent(50) { add_cache(draft, &mut kinds) } else { 3 });
+    let stored_budgets = draft.vary(|draft| if draft.percent(33) { add_cache(draft, &mut kinds) } else { 3 });
     draft.add(format!("options --memory {budget_kib}KiB ; stored {}KiB value=4KiB", stored_budgets * budget_kib));
 }
 
