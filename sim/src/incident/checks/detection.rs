@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::circumstances::{Circumstances, Phase};
+use super::full_stores;
 use crate::incident::anomalies::SNAPSHOT_DELAY;
 use crate::incident::history::{NodeState, Nodes, Operation, Period, Process, overlap};
 use crate::incident::script::ProcessAction;
@@ -50,7 +51,7 @@ fn change_at(run: &Circumstances<'_>, at: Duration, crashed: &Nodes) -> Change {
         return lasting(run.settings.detection, Reach::All);
     }
     if !is_single_fault(&phases) || awaits_leases(run, &episode) {
-        return lasting(AFTER_SEVERAL, Reach::All);
+        return lasting(AFTER_SEVERAL, Reach::Faulty);
     }
     let is_refused = crashed.first().is_some_and(|node| has_refusing_host(run, at, *node));
     lasting(if is_refused && run.settings.has_quick_failover { AFTER_KILL } else { AFTER_SILENCE }, Reach::Faulty)
@@ -96,6 +97,10 @@ impl Change {
         let since_before = self.period.start.saturating_sub(SNAPSHOT_DELAY)..self.period.end;
         let holders = run.holders_in(&since_before, key).into_iter().flatten().copied();
         let needed: Nodes = holders.chain([operation.node]).collect();
+        // The replica for a full holder goes to any other node.
+        if !run.settings.has_majority_rule && full_stores::has_full_holder(run, operation, &operation.time) {
+            return true;
+        }
         let is_faulty = |phase: &Phase, node: usize| {
             let (process, links) = &phase.nodes[node];
             *process != Process::Running || !links.without_gossip.is_disjoint(&needed)

@@ -85,3 +85,10 @@ fn a_side_may_lack_an_earlier_write_only_if_its_holder_was_too_full_for_the_repl
     apart(Story::of(SMALL).fill(&[N2])).assert_allowed_by(Rule::StoreFull);
     apart(Story::of(SMALL)).assert_violates(Property::ReadsAreFresh);
 }
+
+#[test]
+fn a_crash_delays_the_keys_of_other_nodes_only_if_their_holders_are_full() {
+    let failed = |story: Story| story.at(10).crash(&[N3]).at(11).fail(N1, Outcome::Unknown);
+    failed(Story::of(SMALL).fill(&[N2])).assert_allowed_by(Rule::Detection);
+    failed(Story::of(SMALL)).assert_violates(Property::Serves);
+}

@@ -25,8 +25,9 @@ fn a_single_partition_excuses_only_the_operations_that_cross_it_and_only_for_fiv
 #[test]
 fn faults_that_overlap_are_detected_within_ten_seconds() {
     let both = || Story::of("nodes 5").at(10).cut(&[N3, N4]).crash(&[N5]);
-    both().at(19).fail(N2, Outcome::Unknown).assert_allowed_by(Rule::Detection);
-    both().at(21).fail(N2, Outcome::Unknown).assert_violates(Property::Serves);
+    both().at(19).fail(N3, Outcome::Unknown).assert_allowed_by(Rule::Detection);
+    both().at(21).fail(N3, Outcome::Unknown).assert_violates(Property::Serves);
+    both().at(19).fail(N2, Outcome::Unknown).assert_violates(Property::Serves);
 }
 
 #[test]
