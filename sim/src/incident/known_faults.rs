@@ -18,6 +18,7 @@ pub(crate) enum KnownFault {
     FullNodeTearsATransaction,
     CacheAcknowledgesWithoutAReplica,
     CacheReturnsAnOverwrittenValue,
+    FullCacheRefusesUnderAllWell,
     FullClusterKeepsALeavingNode,
     DeletedValueReturnsInAFullCluster,
     LossInAFullClusterIsNotReported,

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use swimring::Eviction;
 
-use super::circumstances::Circumstances;
+use super::circumstances::{Circumstances, Phase};
 use super::full_stores;
 use super::loss_rules::Case;
 use crate::incident::findings::{Breach, Property, Subject};
@@ -19,7 +19,7 @@ pub(super) fn recognise(run: &Circumstances<'_>, breach: &Breach) -> Option<Know
     let inquiry = Inquiry { run, property: breach.property, at: breach.evidence.at, subject: breach.evidence.subject };
     let of_majority = || inquiry.of_late_volumes().or_else(|| inquiry.of_leases());
     let of_mode = if run.settings.has_majority_rule { of_majority() } else { inquiry.of_refused_replicas() };
-    of_mode.or_else(|| inquiry.of_torn_transaction())
+    of_mode.or_else(|| inquiry.of_torn_transaction()).or_else(|| inquiry.of_silent_cache())
 }
 
 struct Inquiry<'a> {
@@ -98,7 +98,9 @@ impl Inquiry<'_> {
     fn of_leases(&self) -> Option<KnownFault> {
         match self.property {
             Property::OneOwner if self.has_partition_moved() => Some(KnownFault::MovingPartitionMakesTwoOwners),
-            Property::Serves if self.has_keyless_host_vanished() => Some(KnownFault::HostVanishesAsItGivesUpItsKeys),
+            Property::Serves if self.has_host_vanished_between_epochs() => {
+                Some(KnownFault::HostVanishesAsItGivesUpItsKeys)
+            }
             _ => None,
         }
     }
@@ -111,19 +113,37 @@ impl Inquiry<'_> {
         partitions.windows(2).any(|pair| pair[0] != pair[1])
     }
 
-    /// Whether a node has just crashed that was no longer ready.
-    fn has_keyless_host_vanished(&self) -> bool {
-        let Some(operation) = self.operation() else { return false };
+    /// Whether an operation has waited for a node that fell silent while the owners were changing. The next epoch waits for
+    /// all listed processes.
+    fn has_host_vanished_between_epochs(&self) -> bool {
+        let Some(operation) = self.operation().filter(|operation| operation.outcome != Outcome::Full) else {
+            return false;
+        };
         let recently = operation.time.start.saturating_sub(LEASE)..operation.time.end;
-        self.run.ends_in(&recently).any(|end| {
-            let last = &self.run.history.during(&(end.at..end.at))[0].nodes[end.node];
-            let steps = self.run.history.steps.iter().filter(|step| step.nodes.contains(&end.node));
-            let mut drains = steps.filter(|step| step.text.starts_with("cordon") || step.text.starts_with("power-cut"));
-            let is_draining = drains
-                .any(|step| step.periods.iter().any(|period| overlap(period, &(end.at.saturating_sub(LEASE)..end.at))));
-            end.is_loss && (is_draining || last.process == Process::Leaving)
-        })
+        let phases = &self.run.phases;
+        let mut changes = phases.iter().zip(&phases[1..]).filter(|(_, after)| recently.contains(&after.period.start));
+        changes.any(|(before, after)| has_fallen_silent(before, after) && self.were_owners_changing(after.period.start))
     }
+
+    fn were_owners_changing(&self, at: Duration) -> bool {
+        let just_before = at.saturating_sub(LEASE)..at;
+        let drains = self
+            .run
+            .history
+            .steps
+            .iter()
+            .filter(|step| step.text.starts_with("cordon") || step.text.starts_with("power-cut"));
+        let has_drained = drains.flat_map(|step| &step.periods).any(|period| just_before.contains(&period.start));
+        let mut changes = self.run.phases.iter().skip(1).map(|phase| phase.period.start);
+        has_drained || changes.any(|changed| just_before.contains(&changed))
+    }
+}
+
+fn has_fallen_silent(before: &Phase, after: &Phase) -> bool {
+    before.nodes.iter().zip(&after.nodes).any(|((was, links_before), (is, links))| {
+        let has_stopped = was != is && matches!(is, Process::Crashed | Process::Paused);
+        has_stopped || !links.without_gossip.is_subset(&links_before.without_gossip)
+    })
 }
 
 /// Full stores.
@@ -134,6 +154,13 @@ impl Inquiry<'_> {
         let is_torn =
             is_transfer && !write.is_done() && full_stores::has_full_holder(self.run, write, &write.time_in_flight());
         is_torn.then_some(KnownFault::FullNodeTearsATransaction)
+    }
+
+    /// `status` calls no store full that evicts.
+    fn of_silent_cache(&self) -> Option<KnownFault> {
+        let failed = self.operation().filter(|_| self.property == Property::StatusTells)?;
+        let is_cache_full = self.run.settings.eviction != Eviction::None && failed.outcome == Outcome::Full;
+        is_cache_full.then_some(KnownFault::FullCacheRefusesUnderAllWell)
     }
 
     fn of_refused_replicas(&self) -> Option<KnownFault> {

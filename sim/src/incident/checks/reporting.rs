@@ -53,24 +53,24 @@ fn check_unreachable(run: &Circumstances<'_>, status: &Status, findings: &mut Fi
             && close.end + run.settings.deadline <= phase.period.end
     };
     let has_poor_links = |phase: &Phase| phase.nodes.iter().any(|(_, links)| !links.poor.is_empty());
-    let fails_in = |period: Period| {
-        let mut own = run.history.operations.iter().filter(|operation| operation.node == status.node);
-        own.any(|operation| {
-            period.contains(&operation.time.start)
+    let failure_in = |period: Period| {
+        run.history.operations.iter().position(|operation| {
+            operation.node == status.node
+                && period.contains(&operation.time.start)
                 && (!operation.is_done() || operation.is_stale && operation.is_in_gap)
         })
     };
     let Some(phase) = run.phases.iter().find(|phase| is_steady(phase)) else { return };
-    if !fails_in(close.start..status.time.start) || !fails_in(status.time.end..close.end) {
+    let Some(failure) = failure_in(close.start..status.time.start).and(failure_in(status.time.end..close.end)) else {
         return;
-    }
+    };
     if !status.problems.is_empty() {
         return findings.pass(Property::StatusTells);
     }
     let of_slow_disk = slow_disks::may_go_unnoticed(run, &close).then_some(Rule::SlowDisk);
     let rule = has_poor_links(phase).then_some(Rule::PoorLink).or(of_slow_disk);
-    findings.classify(Property::StatusTells, status.time.end, rule, || {
-        format!("keys are unreachable at {}, and its status says: {}", run.history.name(status.node), status.summary)
+    findings.classify(Property::StatusTells, Subject::Operation(failure).at(status.time.end), rule, || {
+        format!("{} and others fail, and the status there says: {}", run.history.describe(failure), status.summary)
     });
 }
 
