@@ -8,7 +8,7 @@ use super::circumstances::{Circumstances, Phase};
 use super::full_stores;
 use super::loss_rules::Case;
 use crate::incident::findings::{Breach, Property, Subject};
-use crate::incident::history::{NodeState, Operation, Outcome, Period, Process, Snapshot, Volume, overlap};
+use crate::incident::history::{NodeState, Operation, Outcome, Period, Process, Volume, overlap};
 use crate::incident::known_faults::KnownFault;
 use crate::incident::script::{Kind, Verb};
 
@@ -167,9 +167,7 @@ impl Inquiry<'_> {
         let run = self.run;
         match self.property {
             Property::ShutdownEnds | Property::Recovers => {
-                let has_leaver = |now: &Snapshot| now.nodes.iter().any(|node| node.process == Process::Leaving);
-                let is_kept = run.around(&self.moment()).iter().any(has_leaver)
-                    && full_stores::has_full_node(run, &self.moment());
+                let is_kept = has_leaver(run, &self.moment()) && full_stores::has_full_node(run, &self.moment());
                 is_kept.then_some(KnownFault::FullClusterKeepsALeavingNode)
             }
             Property::RefusalIsFinal => self.may_be_refused_retry().then_some(KnownFault::RefusedWriteTakesEffect),
@@ -190,12 +188,13 @@ impl Inquiry<'_> {
         if !full_stores::has_full_node(run, &since_write) {
             return None;
         }
-        let has_leaver = |now: &Snapshot| now.nodes.iter().any(|node| node.process == Process::Leaving);
-        let has_lost_node = run.ends_in(&since_write).next().is_some() || run.splits_in(&since_write).next().is_some();
+        let has_lost_node = has_leaver(run, &since_write)
+            || run.ends_in(&since_write).next().is_some()
+            || run.splits_in(&since_write).next().is_some();
         match self.property {
             Property::StatusTells => Some(KnownFault::LossInAFullClusterIsNotReported),
-            Property::NoOverwrittenValue => Some(KnownFault::CacheReturnsAnOverwrittenValue),
-            _ if case.write.verb == Verb::Delete && run.around(&since_write).iter().any(has_leaver) => {
+            Property::NoOverwrittenValue => has_lost_node.then_some(KnownFault::CacheReturnsAnOverwrittenValue),
+            _ if case.write.verb == Verb::Delete && has_leaver(run, &since_write) => {
                 Some(KnownFault::DeletedValueReturnsInAFullCluster)
             }
             _ if run.settings.eviction != Eviction::None && has_lost_node => {
@@ -204,4 +203,8 @@ impl Inquiry<'_> {
             _ => None,
         }
     }
+}
+
+fn has_leaver(run: &Circumstances<'_>, period: &Period) -> bool {
+    run.around(period).iter().flat_map(|now| &now.nodes).any(|node| node.process == Process::Leaving)
 }

@@ -45,6 +45,10 @@ impl<'a> Case<'a> {
         if self.may_be_evicted() && !self.is_overwritten_value_of_cache() {
             return Some(Rule::Evicted);
         }
+        // No guarantee of majority mode allows for a second cluster on empty directories.
+        if self.run.settings.has_majority_rule && self.reader.is_done() && self.is_due_to_interim_cluster() {
+            return None;
+        }
         let of_all_modes =
             || self.rule_of_late_volumes().or_else(|| self.rule_of_lost_holders()).or_else(|| self.rule_of_operators());
         if self.run.settings.has_majority_rule {

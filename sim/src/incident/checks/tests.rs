@@ -3,10 +3,12 @@
 use self::story::{N1, N2, N3, N4, N5, Story};
 use crate::incident::findings::{Property, Rule};
 use crate::incident::history::{Outcome, Task};
+use crate::incident::known_faults::KnownFault;
 
 mod disks;
 mod episodes;
 mod full_stores;
+mod known_faults;
 mod limits;
 mod owners;
 mod rules;

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::*;
 use crate::incident::history::Volume;
+use crate::incident::script::Kind;
 
 fn stopped() -> Story {
     Story::of(SYNCED).update(N1, "a").at(10).crash(ALL)
@@ -52,19 +53,40 @@ fn mounted(story: Story) -> Story {
 }
 
 #[test]
-fn an_empty_cluster_serves_only_while_most_state_directories_are_absent() {
-    founded_with(Volume::Absent, HOLDERS).read(N1, "").assert_allowed_by(Rule::LateVolumes);
-    founded_with(Volume::Absent, &[N1]).read(N1, "").assert_violates(Property::Linearizable);
-    founded_with(Volume::ValuesAbsent, ALL).read(N1, "").assert_violates(Property::Linearizable);
+fn an_empty_cluster_may_serve_only_without_the_majority_rule_and_while_most_volumes_are_absent() {
+    let absent = |late| {
+        let stopped = Story::of(SAVING).update(N1, "a").at(10).crash(ALL);
+        stopped.change(late, |node| node.volume = Volume::Absent).start(ALL).serve_alone(ALL).read(N1, "")
+    };
+    absent(HOLDERS).assert_allowed_by(Rule::LateVolumes);
+    absent(&[N1]).assert_violates(Property::ReadsAreFresh);
+
+    founded_with(Volume::Absent, HOLDERS).read(N1, "").assert_shows(KnownFault::EmptyVolumesFoundASecondCluster);
+    founded_with(Volume::Absent, &[N1]).read(N1, "").assert_is_new(Property::Linearizable);
+    founded_with(Volume::ValuesAbsent, ALL).read(N1, "").assert_is_new(Property::Linearizable);
+}
+
+#[test]
+fn late_volumes_excuse_no_second_grant_of_a_lock() {
+    founded_with(Volume::Absent, ALL).kind(Kind::Lock).update(N1, "b").assert_violates(Property::LockIsExclusive);
 }
 
 #[test]
 fn the_empty_cluster_gives_way_and_the_real_one_never() {
     let merged = |late| mounted(founded_with(Volume::Absent, late).update(N1, "b"));
-    merged(ALL).read(N1, "a").assert_allowed_by(Rule::LateVolumes);
-    merged(ALL).set_aside(N1, "a").read(N1, "b").assert_violates(Property::Linearizable);
-    merged(&[N1, N3]).set_aside(N2, "b").read(N1, "a").assert_allowed_by(Rule::LateVolumes);
-    merged(&[N1, N3]).read(N1, "a").assert_violates(Property::Linearizable);
+    merged(ALL).read(N1, "a").assert_shows(KnownFault::EmptyVolumesFoundASecondCluster);
+    merged(ALL).set_aside(N1, "a").read(N1, "b").assert_is_new(Property::Linearizable);
+    merged(&[N1, N3]).set_aside(N2, "b").read(N1, "a").assert_shows(KnownFault::EmptyVolumesFoundASecondCluster);
+    merged(&[N1, N3]).read(N1, "a").assert_is_new(Property::Linearizable);
+}
+
+#[test]
+fn a_cluster_that_has_all_its_disks_has_to_serve_again() {
+    let voted = started_with(Volume::Absent, HOLDERS).serve_alone(ALL).crash(HOLDERS);
+    let back = voted.change(HOLDERS, |node| node.volume = Volume::Mounted).start(HOLDERS);
+    let without_majority = back.change(ALL, |node| node.is_ready = false).at(100);
+    without_majority.clone().assert_violates(Property::Recovers);
+    without_majority.assert_shows(KnownFault::StandInsTakeTheMajorityWithThem);
 }
 
 #[test]

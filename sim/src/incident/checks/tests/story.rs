@@ -12,6 +12,7 @@ use crate::incident::history::{
     DiskLoss, Found, History, Key, Links, NEVER, NodeState, Nodes, Operation, Outcome, Period, PlayedStep, Process,
     Run, Served, SetAside, Snapshot, Status, Task,
 };
+use crate::incident::known_faults::KnownFault;
 use crate::incident::script::{Kind, Script, Verb, Way};
 use crate::incident::settings::Settings;
 
@@ -83,6 +84,23 @@ impl Story {
     pub(super) fn assert_allowed_by(self, rule: Rule) {
         let findings = self.findings();
         assert!(findings.violations.is_empty() && findings.rules.contains_key(&rule), "{findings:?}");
+    }
+
+    /// It violates a property, and this fault explains all its violations.
+    #[track_caller]
+    pub(super) fn assert_shows(self, fault: KnownFault) {
+        let findings = self.findings();
+        assert!(
+            findings.known_faults() == [fault].into() && findings.new_violations().next().is_none(),
+            "{findings:?}"
+        );
+    }
+
+    /// No known fault explains that it violates this property.
+    #[track_caller]
+    pub(super) fn assert_is_new(self, property: Property) {
+        let findings = self.findings();
+        assert!(findings.new_violations().any(|violation| violation.oracle == property), "{findings:?}");
     }
 
     #[track_caller]
@@ -307,8 +325,9 @@ impl Story {
         self.answer(node, Verb::Put, None)
     }
 
-    /// A full store refuses only the second write of a transaction.
-    pub(super) fn tear(self, node: usize) -> Self {
+    /// A full store refuses only the second write of the transaction `a`.
+    pub(super) fn tear(mut self, node: usize) -> Self {
+        self.writes.insert('a', self.history.operations.len());
         let found = Found::HalfOf(self.history.operations.len());
         self.answer(node, Verb::Update, Some(found)).amend(|update| update.outcome = Outcome::Full)
     }
