@@ -13,6 +13,8 @@ use crate::incident::history::{
 use crate::incident::script::{Command, DiskAction};
 use crate::incident::settings::Settings;
 
+/// The history has the time of the simulation's last step, which may be this much behind a node's.
+const TIMERS_EXACT_TO: Duration = Duration::from_millis(4);
 /// How long new nodes wait for a silent seed.
 const SEEDS_AWAITED_FOR: Duration = Duration::from_secs(30);
 /// The other nodes learn within this time how far a holder has synced its files, apart from the time of the syncs.
@@ -73,8 +75,8 @@ pub(super) fn has_joiners_on_both_sides(run: &Circumstances<'_>, episode: &Perio
     })
 }
 
-/// How many keys the nodes may count again in an episode: those of each partition during which a node has left that now
-/// returns with its files.
+/// How many keys the nodes may count late in an episode: those that were written in each partition during which a node has
+/// left that now returns with its files.
 pub(super) fn recounted_keys(run: &Circumstances<'_>, episode: &Period) -> u64 {
     if !run.settings.saves || run.settings.has_majority_rule {
         return 0;
@@ -83,12 +85,15 @@ pub(super) fn recounted_keys(run: &Circumstances<'_>, episode: &Period) -> u64 {
     let before = &snapshots[0];
     let mut returning = before.nodes_with(|node| node.process == Process::Left);
     returning.retain(|node| snapshots.iter().any(|now| now.nodes[*node].process.exists()));
-    let counted_at_leave = |node: usize| {
+    let written_at_leave = |node: usize| {
         let leave = run.ends.iter().rfind(|end| end.node == node && end.at < episode.start)?;
-        let split = run.history.during(run.splits.iter().find(|split| split.contains(&leave.at))?);
-        Some(split.last()?.reported_lost_writes - split.first()?.reported_lost_writes)
+        let split = run.splits.iter().find(|split| split.contains(&leave.at))?;
+        let is_written = |key: &usize| {
+            run.operations_of(*key).any(|(_, write)| write.may_have_written() && overlap(&write.time, split))
+        };
+        Some((0..run.by_key.len()).filter(is_written).count() as u64)
     };
-    returning.into_iter().filter_map(counted_at_leave).sum()
+    returning.into_iter().filter_map(written_at_leave).sum()
 }
 
 /// The episodes in which a majority of the voters that a reset has replaced serves again, out of reach of the reset node.
@@ -150,6 +155,7 @@ pub(super) fn are_witnesses_behind_snapshots(
 /// Whether an operation has waited until its deadline, while data was moving over slow links or disks.
 pub(super) fn has_timed_out_on_slow_link(run: &Circumstances<'_>, operation: &Operation) -> bool {
     // The node of a Redis client fails a command at the deadline of its own call.
-    let has_timed_out = operation.time.start + run.settings.deadline.min(CALL_TIMEOUT) <= operation.time.end;
+    let has_timed_out =
+        operation.time.start + run.settings.deadline.min(CALL_TIMEOUT) <= operation.time.end + TIMERS_EXACT_TO;
     run.settings.has_slow_links && has_timed_out && !run.is_settled(&operation.time)
 }

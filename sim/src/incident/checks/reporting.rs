@@ -68,7 +68,9 @@ fn check_unreachable(run: &Circumstances<'_>, status: &Status, findings: &mut Fi
         return findings.pass(Property::StatusTells);
     }
     let of_slow_disk = slow_disks::may_go_unnoticed(run, &close).then_some(Rule::SlowDisk);
-    let rule = has_poor_links(phase).then_some(Rule::PoorLink).or(of_slow_disk);
+    let is_move_slow = limits::has_timed_out_on_slow_link(run, &run.history.operations[failure]);
+    let rule =
+        has_poor_links(phase).then_some(Rule::PoorLink).or(of_slow_disk).or(is_move_slow.then_some(Rule::SlowLink));
     findings.classify(Property::StatusTells, Subject::Operation(failure).at(status.time.end), rule, || {
         format!("{} and others fail, and the status there says: {}", run.history.describe(failure), status.summary)
     });
