@@ -186,7 +186,9 @@ impl KeyHistory<'_> {
                     let began = self.operation(write).time.start;
                     overwritten_apart.extend(expected.extract_if(.., |earlier| self.established[earlier] < began));
                     overwritten_apart.retain(|earlier| {
-                        self.operation(*earlier).verb != Verb::Delete && self.are_apart(*earlier, write)
+                        self.operation(*earlier).verb != Verb::Delete
+                            && self.are_apart(*earlier, write)
+                            && !self.may_be_replaced_on_its_side(*earlier)
                     });
                 }
                 expected.push(write);
@@ -210,6 +212,17 @@ impl KeyHistory<'_> {
             });
         }
         misses
+    }
+
+    /// Whether a concurrent overwrite from the same side may have come second.
+    fn may_be_replaced_on_its_side(&self, write: usize) -> bool {
+        let earlier = self.operation(write);
+        let Some(then) = self.history.during(&earlier.time).first() else { return false };
+        self.numbers.iter().filter(|number| **number != write).map(|number| self.operation(*number)).any(|other| {
+            let is_overwrite = other.verb != Verb::Update && is_acknowledged_write(other);
+            let is_near = then.nodes.get(earlier.node).is_some_and(|caller| caller.present.contains(&other.node));
+            is_overwrite && is_near && overlap(&other.time, &earlier.time)
+        })
     }
 
     /// Whether the caller of a later write has been dead to that of an earlier one, and has ended up on another side.

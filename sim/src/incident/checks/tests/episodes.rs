@@ -109,3 +109,11 @@ fn the_vote_of_an_owner_without_the_rule_shows_in_the_count_of_the_others() {
     assert!(mixed().count_voters(&[N3], 0).at(20).findings().violations.is_empty());
     mixed().count_voters(ALL, 2).at(20).assert_violates(Property::VotersFollow);
 }
+
+#[test]
+fn the_other_side_takes_no_write_away_that_its_own_side_may_have_deleted() {
+    let merged = |story: Story| story.delete(N1).settle().at(30).read(N1, "");
+    let written = || reset_behind_a_cut().update(N2, "a");
+    assert!(!merged(written().meanwhile().delete(N3)).findings().broken.contains_key(&Property::Linearizable));
+    merged(written()).assert_violates(Property::Linearizable);
+}
