@@ -2,12 +2,12 @@
 //!
 //! A write is *established* once it was acknowledged, or seen by another operation. An operation *misses* such a write if
 //! it begins later, does not find it, and no overwrite or expiry explains that. A write is *lost* if an operation in the
-//! settled cluster misses it, and no later one finds it. So is one that the other side of a partition has overwritten.
+//! settled cluster misses it, and no later one finds it, or if the last read misses it while all nodes serve. So is one that the other side of a partition has overwritten.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::history::{Found, History, NodeState, Nodes, Operation, Period, Process, Snapshot, Volume, overlap};
+use super::history::{Found, History, Links, NodeState, Nodes, Operation, Period, Process, Snapshot, Volume, overlap};
 use super::script::{Kind, Verb};
 use super::settings::{Settings, lifetime};
 
@@ -151,6 +151,9 @@ impl KeyHistory<'_> {
     fn readers(&self) -> Vec<Reader> {
         let last = self.history.snapshots.last().map_or(&[][..], |last| &last.nodes);
         let gaps_stay = last.iter().any(|node| node.has_gap);
+        // A cluster that has no room for its replicas never settles, but nothing more will return to it.
+        let is_whole = |node: &NodeState| node.is_ready && node.links == Links::default() && !node.lacks_volume();
+        let ends_whole = last.iter().all(is_whole);
         let mut writes = Vec::from_iter(self.established.keys().copied());
         writes.sort_by_key(|write| self.established[write]);
         let mut writes = writes.into_iter().peekable();
@@ -164,7 +167,8 @@ impl KeyHistory<'_> {
                 return None;
             }
             let is_settled = !self.episodes.iter().any(|episode| overlap(episode, &operation.time));
-            let is_final = is_unreachable || is_settled && (gaps_stay || !operation.is_in_gap);
+            let is_conclusive = is_last && operation.is_probe && ends_whole && !operation.is_in_gap;
+            let is_final = is_unreachable || is_conclusive || is_settled && (gaps_stay || !operation.is_in_gap);
             let new_writes =
                 std::iter::from_fn(|| writes.next_if(|write| self.established[write] < operation.time.start)).collect();
             Some(Reader { number, new_writes, is_final })

@@ -92,3 +92,10 @@ fn a_crash_delays_the_keys_of_other_nodes_only_if_their_holders_are_full() {
     failed(Story::of(SMALL).fill(&[N2])).assert_allowed_by(Rule::Detection);
     failed(Story::of(SMALL)).assert_violates(Property::Serves);
 }
+
+#[test]
+fn a_write_is_lost_if_the_last_read_misses_it_although_the_cluster_has_never_settled() {
+    let unsettled = || Story::of(SMALL).fill(ALL).change(&[], |_| {}).update(N1, "a").at(10);
+    unsettled().audit(N1, "").assert_violates(Property::ValueSurvives);
+    unsettled().read(N1, "").assert_violates(Property::ReadsAreFresh);
+}

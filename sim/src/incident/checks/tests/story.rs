@@ -345,6 +345,11 @@ impl Story {
         self.amend(|operation| *operation = Operation { outcome, found: None, ..operation.clone() })
     }
 
+    /// The simulator's own read.
+    pub(super) fn audit(self, node: usize, value: &str) -> Self {
+        self.read(node, value).amend(|read| read.is_probe = true)
+    }
+
     /// The simulator's own read fails.
     pub(super) fn audit_fails(self, node: usize, outcome: Outcome) -> Self {
         self.answer(node, Verb::Read, None).amend(|read| *read = Operation { outcome, is_probe: true, ..read.clone() })
