@@ -108,7 +108,7 @@ described! {
         NewSeeds: "new nodes found a second cluster if discovery lists too few members of the first one",
         EstimatedCount: "the number of keys with lost writes is an estimate if nodes join or leave in a partition",
         SlowDisk: "writes and elections wait for a slow disk",
-        LateVolumes: "nodes that mostly lack their volumes found an empty cluster, which may serve only without the majority rule",
+        LateVolumes: "without the majority rule, nodes that mostly lack their volumes serve as an empty cluster, which gives way to the real one",
         SetAside: "after a restored snapshot or an operator's command, the files with the lost writes are kept and reported",
         UnseenSnapshot: "no node notices that a restored snapshot lacks the writes from just before its crash",
         SlowLink: "operations time out while data moves over links or disks of less than 10 MB/s",

@@ -13,6 +13,8 @@ pub(crate) enum KnownFault {
     EmptyVolumesFoundASecondCluster,
     StandInsTakeTheMajorityWithThem,
     LateVolumesHideTheirStandIns,
+    StandInsMeetAMemberThatRemembers,
+    ReturnToAVolumeDelaysRequests,
     HostVanishesAsItGivesUpItsKeys,
     MovingPartitionMakesTwoOwners,
     FullNodeTearsATransaction,

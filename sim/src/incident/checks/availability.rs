@@ -99,7 +99,7 @@ fn rule_for(run: &Circumstances<'_>, changes: &[Change], operation: &Operation) 
         _ if at_some_time(has_poor_link) => Some(Rule::PoorLink),
         _ if follows_change(run.settings.recovery()) && run.phases.iter().any(is_alone) => Some(Rule::Isolation),
         _ if slow_disks::may_fail(run, operation) => Some(Rule::SlowDisk),
-        _ if run.has_interim_cluster(&operation.time) => Some(Rule::LateVolumes),
+        _ if run.has_interim_cluster(&operation.time) && !run.settings.has_majority_rule => Some(Rule::LateVolumes),
         _ if limits::has_timed_out_on_slow_link(run, operation) => Some(Rule::SlowLink),
         _ => None,
     }

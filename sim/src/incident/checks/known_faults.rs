@@ -8,7 +8,7 @@ use super::circumstances::{Circumstances, Phase};
 use super::full_stores;
 use super::loss_rules::Case;
 use crate::incident::findings::{Breach, Property, Subject};
-use crate::incident::history::{NodeState, Operation, Outcome, Period, Process, Volume, overlap};
+use crate::incident::history::{NodeState, Operation, Outcome, Period, Process, Snapshot, Volume, overlap};
 use crate::incident::known_faults::KnownFault;
 use crate::incident::script::{Kind, Verb};
 
@@ -49,6 +49,9 @@ impl Inquiry<'_> {
         if self.is_due_to_interim_cluster() {
             return Some(KnownFault::EmptyVolumesFoundASecondCluster);
         }
+        if self.property == Property::Serves {
+            return self.of_timeout_beside_late_volumes();
+        }
         let is_wait = matches!(self.property, Property::Recovers | Property::GapsClose | Property::Reachable);
         let now = self.run.around(&self.moment()).last()?;
         if !is_wait || !self.has_mounted_over_stand_in(|_| true) {
@@ -60,6 +63,27 @@ impl Inquiry<'_> {
         lacks_votes
             .then_some(KnownFault::StandInsTakeTheMajorityWithThem)
             .or(has_gap.then_some(KnownFault::LateVolumesHideTheirStandIns))
+    }
+
+    fn of_timeout_beside_late_volumes(&self) -> Option<KnownFault> {
+        let run = self.run;
+        let time = &self.operation()?.time;
+        let has_member_without_rule = run.around(time).iter().flat_map(|now| &now.nodes).any(|node| node.lacks_rule);
+        let recently = time.start.saturating_sub(LEASE)..time.end;
+        let has_returned = |pair: &[Snapshot]| {
+            pair[0]
+                .nodes
+                .iter()
+                .zip(&pair[1].nodes)
+                .any(|(before, after)| before.lacks_volume() && !after.lacks_volume())
+        };
+        if !has_member_without_rule {
+            None
+        } else if run.has_interim_cluster(&recently) {
+            Some(KnownFault::StandInsMeetAMemberThatRemembers)
+        } else {
+            run.around(&recently).windows(2).any(has_returned).then_some(KnownFault::ReturnToAVolumeDelaysRequests)
+        }
     }
 
     fn is_due_to_interim_cluster(&self) -> bool {
