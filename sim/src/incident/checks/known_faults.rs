@@ -68,7 +68,8 @@ impl Inquiry<'_> {
     fn of_timeout_beside_late_volumes(&self) -> Option<KnownFault> {
         let run = self.run;
         let time = &self.operation()?.time;
-        let has_member_without_rule = run.around(time).iter().flat_map(|now| &now.nodes).any(|node| node.lacks_rule);
+        let nodes = run.around(time).iter().flat_map(|now| &now.nodes);
+        let has_member_without_rule = nodes.clone().any(|node| node.lacks_rule);
         let recently = time.start.saturating_sub(LEASE)..time.end;
         let has_returned = |pair: &[Snapshot]| {
             pair[0]
@@ -77,12 +78,14 @@ impl Inquiry<'_> {
                 .zip(&pair[1].nodes)
                 .any(|(before, after)| before.lacks_volume() && !after.lacks_volume())
         };
-        if !has_member_without_rule {
-            None
-        } else if run.has_interim_cluster(&recently) {
+        let has_ready_stand_in = nodes.clone().any(|node| node.is_ready && node.volume == Volume::Absent);
+        if has_member_without_rule && has_ready_stand_in {
             Some(KnownFault::StandInsMeetAMemberThatRemembers)
+        } else if run.has_interim_cluster(time) {
+            Some(KnownFault::EmptyVolumesFoundASecondCluster)
         } else {
-            run.around(&recently).windows(2).any(has_returned).then_some(KnownFault::ReturnToAVolumeDelaysRequests)
+            let is_delayed = has_member_without_rule && run.around(&recently).windows(2).any(has_returned);
+            is_delayed.then_some(KnownFault::ReturnToAVolumeDelaysRequests)
         }
     }
 
