@@ -276,7 +276,7 @@ impl<'a> Case<'a> {
     /// An interim cluster lacks the real values, and its own writes give way. No write of the real cluster may be lost.
     pub(super) fn is_due_to_interim_cluster(&self) -> bool {
         let is_only_hidden = !self.miss.is_loss && self.run.has_interim_cluster(&self.reader.time);
-        let gives_way = self.run.has_interim_cluster(&self.write.time)
+        let gives_way = self.run.has_interim_cluster(&self.write.time_in_flight())
             && (!self.run.sets_files_aside() || self.is_set_aside() || self.is_on_no_present_disk());
         is_only_hidden || gives_way
     }
