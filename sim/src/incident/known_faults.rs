@@ -6,10 +6,24 @@ use std::fmt::{self, Display, Formatter};
 
 use serde::{Deserialize, Serialize};
 
-/// Each has the name of its plan.
-#[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub(crate) enum KnownFault {
+/// Declares the enum, and a list of its variants for the test that looks for their plans.
+macro_rules! known_faults {
+    ($($variant:ident,)+) => {
+        /// Each has the name of its plan.
+        #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+        #[serde(rename_all = "kebab-case")]
+        pub(crate) enum KnownFault {
+            $($variant,)+
+        }
+
+        #[cfg(test)]
+        impl KnownFault {
+            pub(super) const ALL: &[Self] = &[$(Self::$variant),+];
+        }
+    };
+}
+
+known_faults! {
     EmptyVolumesFoundASecondCluster,
     StandInsTakeTheMajorityWithThem,
     LateVolumesHideTheirStandIns,

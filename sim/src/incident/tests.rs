@@ -1,4 +1,4 @@
-//! Small incidents whose impact is known, wrong plans, and the faults that the simulator has found.
+//! Small incidents whose impact is known, wrong plans, and the limits of the guarantees.
 
 use super::findings::Rule;
 use super::impact::{Cost, Impact};
@@ -7,6 +7,7 @@ use super::*;
 mod drift;
 mod ejection;
 mod founding;
+mod known_faults;
 mod sizes;
 mod upgrades;
 mod version_1;
@@ -206,25 +207,5 @@ fn the_plans_of_the_limits_need_their_rules_and_violate_nothing() {
         let mut runs = seeds.map(|seed| Incident::run(&script, seed).findings);
         let findings = runs.find(|findings| findings.rules.keys().any(|used| used.to_string() == rule)).expect(&name);
         assert!(findings.violations.is_empty(), "{name}: {:?}", findings.violations);
-    }
-}
-
-/// A change that mends one of these faults moves its plan to `plans/mended`, which `.ci/long plans` runs.
-#[test]
-fn the_known_faults_are_found() {
-    for (name, text) in plans_in("known-faults") {
-        let claim = text.lines().find_map(|line| line.strip_prefix("# Violates ")).unwrap();
-        let (property, seed) = claim.trim_end_matches('.').split_once(" with seed ").unwrap();
-        let script = Script::parse(&text).unwrap();
-        // A change of the protocol changes the run of each seed.
-        let mut seeds = std::iter::once(seed.parse().unwrap()).chain(0..50);
-        assert!(
-            seeds.any(|seed| Incident::run(&script, seed)
-                .findings
-                .oracle()
-                .split('+')
-                .any(|broken| broken == property)),
-            "{name}"
-        );
     }
 }
