@@ -31,6 +31,7 @@ known_faults! {
     ReturnToAVolumeDelaysRequests,
     HostVanishesAsItGivesUpItsKeys,
     MovingPartitionMakesTwoOwners,
+    ReturningLeaverHidesALoss,
     FullNodeTearsATransaction,
     CacheAcknowledgesWithoutAReplica,
     CacheReturnsAnOverwrittenValue,

@@ -18,7 +18,8 @@ const LEASE: Duration = Duration::from_secs(4);
 pub(super) fn recognise(run: &Circumstances<'_>, breach: &Breach) -> Option<KnownFault> {
     let inquiry = Inquiry { run, property: breach.property, at: breach.evidence.at, subject: breach.evidence.subject };
     let of_majority = || inquiry.of_late_volumes().or_else(|| inquiry.of_leases());
-    let of_mode = if run.settings.has_majority_rule { of_majority() } else { inquiry.of_refused_replicas() };
+    let of_default_mode = || inquiry.of_refused_replicas().or_else(|| inquiry.of_returning_leaver());
+    let of_mode = if run.settings.has_majority_rule { of_majority() } else { of_default_mode() };
     of_mode.or_else(|| inquiry.of_torn_transaction()).or_else(|| inquiry.of_silent_cache())
 }
 
@@ -171,6 +172,18 @@ fn has_fallen_silent(before: &Phase, after: &Phase) -> bool {
         let has_stopped = was != is && matches!(is, Process::Crashed | Process::Paused);
         has_stopped || !links.without_gossip.is_subset(&links_before.without_gossip)
     })
+}
+
+/// The default mode.
+impl Inquiry<'_> {
+    /// A node has left during a partition, and its files close the gap of a write that was lost with another disk.
+    fn of_returning_leaver(&self) -> Option<KnownFault> {
+        let run = self.run;
+        let write = self.case().filter(|_| self.property == Property::StatusTells)?.write;
+        let has_left_in_partition = has_leaver(run, &write.time) && run.splits_in(&write.time).next().is_some();
+        let is_disk_lost = run.history.disk_losses.iter().any(|loss| (write.time.start..self.at).contains(&loss.at));
+        (run.settings.saves && has_left_in_partition && is_disk_lost).then_some(KnownFault::ReturningLeaverHidesALoss)
+    }
 }
 
 /// Full stores.

@@ -23,6 +23,18 @@ fn a_wait_for_all_keys_is_known_only_if_a_host_vanishes_while_the_owners_change(
 }
 
 #[test]
+fn an_unreported_loss_is_known_only_if_a_node_was_leaving_in_a_partition_during_the_write() {
+    let lose = |story: Story| {
+        let down = story.at(11).update(N1, "a").at(15).crash(HOLDERS).spoil_files(HOLDERS);
+        down.start(HOLDERS).settle().at(20).read(N3, "").status(&[])
+    };
+    let cut = || Story::of(SAVING).at(10).cut(&[N3]);
+    lose(cut().change(&[N2], |node| node.process = Process::Leaving))
+        .assert_shows(KnownFault::ReturningLeaverHidesALoss);
+    lose(cut()).assert_is_new(Property::StatusTells);
+}
+
+#[test]
 fn a_torn_transaction_is_known_only_if_a_full_store_has_refused_a_part() {
     let full = || Story::of(SMALL).kind(Kind::Transfer).fill(ALL);
     full().tear(N1).read_half_of(N1, 'a').assert_shows(KnownFault::FullNodeTearsATransaction);
