@@ -19,7 +19,7 @@ const STATEMENTS: &[(&str, Option<&str>)] = &[
     ("quiet at 300s core=70%", Some("settle")),
     ("expect converged<=10s served=all", Some("unavailable<=10s")),
     ("at 1s measure for 9s ; expect false-downs<=0", Some("bandwidth")),
-    ("expect sent<=1000", Some("nothing like it")),
+    ("expect sent<=1000 ; at 1s measure for 9s", Some("nothing like it")),
     ("at 1s cut half for 9s", Some("cut random(2)")),
     ("at 1s partition isolate n3 for 9s", Some("`cut n3`")),
     ("at 1s cut zone a for 9s", Some("cut zone:east")),
