@@ -52,15 +52,14 @@ pub fn seen_by(history: &History, side: &Nodes) -> Vec<Event> {
 }
 
 fn add(events: &mut Vec<Event>, new: Event) {
-    let last_alike = events.iter_mut().rev().find(|event| event.change == new.change);
-    match last_alike {
-        Some(event) if new.time.start <= event.time.end + ONE_EVENT => {
-            event.time.end = new.time.end;
-            event.observers.extend(new.observers);
-            event.subjects.extend(new.subjects);
-        }
-        _ => events.push(new),
-    }
+    let last_alike = events.iter().rposition(|event| event.change == new.change);
+    let Some(index) = last_alike.filter(|index| new.continues(&events[*index], &events[index + 1..])) else {
+        return events.push(new);
+    };
+    let event = &mut events[index];
+    event.time.end = new.time.end;
+    event.observers.extend(new.observers);
+    event.subjects.extend(new.subjects);
 }
 
 /// Follows one node through the snapshots.
@@ -126,6 +125,16 @@ fn change_of_readiness(old: &NodeState, new: &NodeState, is_lasting: impl Fn() -
 }
 
 impl Event {
+    /// Whether it belongs to an earlier event. That must not move it before one of the later events that led to it.
+    fn continues(&self, earlier: &Self, later: &[Self]) -> bool {
+        let has_led_to_it = |between: &Self| {
+            let is_related =
+                matches!(between.change, Change::Process(_)) || !between.subjects.is_disjoint(&self.subjects);
+            earlier.time.end < between.time.start && !between.observers.is_disjoint(&self.observers) && is_related
+        };
+        self.time.start <= earlier.time.end + ONE_EVENT && !later.iter().any(has_led_to_it)
+    }
+
     /// What the observers did. It follows their names.
     pub fn predicate(&self, history: &History) -> String {
         let subjects = wording::node_names(history, &self.subjects);

@@ -153,6 +153,32 @@ fn a_side_suspects_removes_and_readmits_the_other_one_in_one_event_each() {
 }
 
 #[test]
+fn equal_changes_are_told_apart_if_another_one_lies_between_them() {
+    let changes_of = |history: &History| {
+        Vec::from_iter(changes::seen_by(history, &[0].into()).into_iter().map(|event| event.change))
+    };
+    let mut two_removals = cluster();
+    change(&mut two_removals, 1_000, &[0], |state| state.present = [0, 2].into());
+    change(&mut two_removals, 2_000, &[0], |state| state.suspects = [2].into());
+    change(&mut two_removals, 3_000, &[0], |state| {
+        state.present = [0].into();
+        state.suspects.clear();
+    });
+    assert_eq!(changes_of(&two_removals), [Change::Removed, Change::Suspected, Change::Removed]);
+
+    let mut ready_twice = cluster();
+    change(&mut ready_twice, 1_000, &[0], |state| state.is_ready = false);
+    change(&mut ready_twice, 2_000, &[0], |state| state.is_ready = true);
+    change(&mut ready_twice, 2_500, &[0], |state| {
+        state.process = Process::Crashed;
+        state.is_ready = false;
+    });
+    change(&mut ready_twice, 3_000, &[0], |state| state.process = Process::Running);
+    change(&mut ready_twice, 3_500, &[0], |state| state.is_ready = true);
+    assert_eq!(changes_of(&ready_twice).last(), Some(&Change::Ready));
+}
+
+#[test]
 fn a_restart_is_told_without_its_new_peers_and_its_brief_reasons() {
     let mut history = cluster();
     change(&mut history, 1_000, &[0], |state| *state = NodeState { process: Process::Crashed, ..NodeState::default() });
