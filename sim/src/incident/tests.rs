@@ -174,6 +174,7 @@ fn a_wrong_plan_gets_its_line_and_the_way_out() {
         ("nodes 1 --weight 2 spare", "[spare] [FLAGS]"),
         ("nodes 1 --weight 2 older", "[older]"),
         ("options --majority ; data kinds=queues ; nodes 1 older", "no queues"),
+        ("data kinds=all,jobs", "--save /values"),
         ("nodes 1 release=0.1.3", "0.1.5"),
         ("at 1s clock n1 drift=5", "-5%"),
         ("at 1s clock n1 drift=-90%", "50%"),

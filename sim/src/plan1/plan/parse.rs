@@ -62,7 +62,9 @@ pub(super) fn plan(text: &str) -> Result<Plan, PlanError> {
             let at = |problem| PlanError { line: index + 1, problem };
             if !versioned {
                 if part != "plan 1" {
-                    return Err(at("a plan must begin with `plan 1` or `plan 2`".into()));
+                    let advice =
+                        "a plan must begin with `plan 1` or `plan 2`: write it in lower case, and save it as UTF-8";
+                    return Err(at(advice.into()));
                 }
                 versioned = true;
                 continue;

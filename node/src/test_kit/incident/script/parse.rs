@@ -188,13 +188,23 @@ fn list<T: FromStr<Err = String>>(text: &str) -> Parsed<Vec<T>> {
     text.split(',').map(str::parse).collect()
 }
 
+fn kinds(text: &str) -> Parsed<Vec<super::Kind>> {
+    let mut kinds = Vec::new();
+    for word in text.split(',') {
+        match word {
+            "all" => kinds.extend(super::Kind::of_every_mode()),
+            one => kinds.push(one.parse()?),
+        }
+    }
+    Ok(kinds)
+}
+
 fn set_data(data: &mut Data, words: &[&str]) -> Parsed<()> {
     for word in words {
         match pair(word)? {
             ("rate", value) => data.rate = within("a rate", value.trim_end_matches("/s"), RATES)?,
             ("keys", value) => data.keys = within("keys", value, 1..=10_000)?,
-            ("kinds", "all") => data.kinds = super::Kind::of_every_mode(),
-            ("kinds", value) => data.kinds = list(value)?,
+            ("kinds", value) => data.kinds = kinds(value)?,
             ("deadline", value) => data.deadline = time_within("a deadline", value, SECOND..=60 * SECOND)?,
             (other, _) => return Err(unknown(other, &["rate", "keys", "kinds", "deadline"])),
         }

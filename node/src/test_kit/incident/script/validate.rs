@@ -44,6 +44,7 @@ impl Script {
             options.check().map_err(at(Statement::Nodes(index)))?;
         }
         self.validate_nodes().map_err(at(Statement::Nodes(self.nodes.len().saturating_sub(1))))?;
+        self.validate_kinds().map_err(at(Statement::Data))?;
         for (index, link) in self.links.iter().enumerate() {
             self.validate_usual_link(link).map_err(at(Statement::Link(index)))?;
         }
@@ -116,12 +117,16 @@ impl Script {
                 format!("{running} nodes would wait for more with --expect {}: add nodes, or lower it", options.expect),
             )?;
         }
+        Ok(())
+    }
+
+    fn validate_kinds(&self) -> Parsed<()> {
         let has_queues = self.data.kinds.contains(&super::Kind::Queue);
         let obey_majority = self.options_of_nodes().all(|options| options.majority);
         require(obey_majority || !has_queues, "`kinds=queues` needs `options --majority`")?;
         let are_durable = obey_majority && self.options_of_nodes().all(|options| options.save_sync);
         let has_jobs = self.data.kinds.contains(&super::Kind::Job);
-        require(are_durable || !has_jobs, "`kinds=jobs` needs `options --majority --save-sync`")?;
+        require(are_durable || !has_jobs, "`kinds=jobs` needs `options --majority --save /values --save-sync`")?;
         require(
             !has_queues || self.oldest_release() > Release::Of014,
             "nodes of 0.1.4 have no queues: choose other `kinds`",
