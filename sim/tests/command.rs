@@ -185,6 +185,18 @@ fn plans_of_both_versions_tell_their_impact_also_on_a_page_from_their_trace() {
 }
 
 #[test]
+fn a_violation_says_if_the_clocks_drift_more_than_the_guarantees_assume() {
+    let blames_clocks = |drift: &str| {
+        let plan = format!("plan 2\nnodes 1 ; data keys=2 ; at 0s clock n1 drift={drift} ; expect operations>=9999");
+        let output = sim(&["run", file("drift.plan", &plan).to_str().unwrap()]);
+        assert_eq!(output.status.code(), Some(1), "{output:?}");
+        String::from_utf8_lossy(&output.stdout).contains("drifts by a tenth")
+    };
+    assert!(blames_clocks("-50%"));
+    assert!(!blames_clocks("9%"));
+}
+
+#[test]
 fn the_readme_has_the_figures_that_its_incident_prints() {
     let read = |path: &str| std::fs::read_to_string(path).expect("the file exists");
     let readme = read("../README.md").replace(',', "");

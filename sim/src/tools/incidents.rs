@@ -167,6 +167,14 @@ impl Run {
         for (property, count) in &findings.broken {
             say!("{property} was violated {count} times: {}", property.sentence());
         }
+        if !findings.broken.is_empty() && self.drifts_beyond_guarantees() {
+            say!("a clock of this plan drifts by a tenth or more, and the guarantees of majority mode assume less");
+        }
+    }
+
+    fn drifts_beyond_guarantees(&self) -> bool {
+        const TENTH_PPM: u32 = 100_000;
+        Script::parse(&self.0.plan).is_ok_and(|script| script.drift_ppm_max() >= TENTH_PPM)
     }
 
     /// One line for each event of the history, up to a time.

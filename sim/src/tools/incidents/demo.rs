@@ -57,6 +57,10 @@ impl Demo {
         say!("{TITLE}. The simulator runs this plan in virtual time:\n");
         say!("{PLAN}");
         say!("It runs it twice: as written, and in majority mode, which adds the line `{MAJORITY_LINE}`.");
+        say!(
+            "A verdict holds if the run costs no more than the mode's guarantees allow. Each `rule` names such a cost."
+        );
+        say!("The default mode allows stale reads and lost writes in a partition, and majority mode failed requests.");
     }
 
     /// Runs each mode on a thread of its own.
