@@ -31,6 +31,8 @@ known_faults! {
     ReturnToAVolumeDelaysRequests,
     HostVanishesAsItGivesUpItsKeys,
     MovingPartitionMakesTwoOwners,
+    MovingPartitionOverlapsAShard,
+    StartBeforeACutMakesTwoOwners,
     ReturningLeaverHidesALoss,
     FullNodeTearsATransaction,
     CacheAcknowledgesWithoutAReplica,

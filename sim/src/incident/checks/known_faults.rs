@@ -126,6 +126,10 @@ impl Inquiry<'_> {
     fn of_leases(&self) -> Option<KnownFault> {
         match self.property {
             Property::OneOwner if self.has_partition_moved() => Some(KnownFault::MovingPartitionMakesTwoOwners),
+            Property::OneOwner if self.has_started_before_cut() => Some(KnownFault::StartBeforeACutMakesTwoOwners),
+            Property::RunsOnce if self.has_partition_moved() && !self.run.settings.drift_in(LEASE).is_zero() => {
+                Some(KnownFault::MovingPartitionOverlapsAShard)
+            }
             Property::Serves if self.has_host_vanished_between_epochs() => {
                 Some(KnownFault::HostVanishesAsItGivesUpItsKeys)
             }
@@ -139,6 +143,17 @@ impl Inquiry<'_> {
         let phases = self.run.phases.iter().filter(|phase| overlap(&phase.period, &recently) && phase.has_faults());
         let partitions = Vec::from_iter(phases.map(|phase| Vec::from_iter(phase.nodes.iter().map(|(_, links)| links))));
         partitions.windows(2).any(|pair| pair[0] != pair[1])
+    }
+
+    /// Whether a node was still starting when a partition began, within the last two leases.
+    fn has_started_before_cut(&self) -> bool {
+        let recently = self.at.saturating_sub(2 * LEASE)..self.at;
+        let mut cuts = self.run.splits.iter().map(|split| split.start).filter(|began| recently.contains(began));
+        cuts.any(|began| {
+            let just_before = self.run.around(&(began.saturating_sub(LEASE)..began));
+            let was_down = |node: &usize| just_before.iter().any(|now| !now.nodes[*node].process.exists());
+            just_before.last().is_some_and(|now| now.nodes_with(|node| node.process.exists()).iter().any(was_down))
+        })
     }
 
     /// Whether an operation has waited for a node that fell silent while the owners were changing. The next epoch waits for

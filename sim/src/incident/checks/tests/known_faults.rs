@@ -1,7 +1,7 @@
 //! A known fault explains a violation only under the circumstances of its cause. `disks` has those of late volumes.
 
 use super::*;
-use crate::incident::history::Process;
+use crate::incident::history::{Process, Task};
 use crate::incident::script::Kind;
 
 const SMALL: &str = "nodes 3 ; options --memory 256KiB";
@@ -13,6 +13,28 @@ fn two_owners_are_known_only_after_a_partition_has_moved() {
     let cut = || Story::of(MAJORITY).at(10).cut(&[N1]);
     take_turns(cut().at(12).settle().cut(&[N2])).assert_shows(KnownFault::MovingPartitionMakesTwoOwners);
     take_turns(cut()).assert_is_new(Property::OneOwner);
+}
+
+#[test]
+fn two_owners_in_one_partition_are_known_only_if_a_node_has_started_just_before_it() {
+    let cut_at = |second| {
+        let restarted = Story::of(MAJORITY).at(5).crash(&[N3]).at(9).start(&[N3]).settle();
+        restarted.at(second).cut(&[N1]).serve_alone(&[N2, N3]).serve(&[N1, N2].repeat(6))
+    };
+    cut_at(10).assert_shows(KnownFault::StartBeforeACutMakesTwoOwners);
+    cut_at(30).assert_is_new(Property::OneOwner);
+}
+
+#[test]
+fn a_shard_that_runs_twice_is_known_only_if_a_clock_drifts_while_a_partition_moves() {
+    let shard = || Task::Shard { work: "queue".into(), number: 0 };
+    let run_twice = |story: Story| story.begin(N1, shard()).begin(N2, shard());
+    let cut = |plan: &str| Story::of(plan).at(10).cut(&[N1]);
+    let moved = |plan: &str| cut(plan).at(12).settle().cut(&[N2]);
+    let drifting = format!("{MAJORITY} ; at 0s clock n1 drift=9%");
+    run_twice(moved(&drifting)).assert_shows(KnownFault::MovingPartitionOverlapsAShard);
+    run_twice(moved(MAJORITY)).assert_is_new(Property::RunsOnce);
+    run_twice(cut(&drifting)).assert_is_new(Property::RunsOnce);
 }
 
 #[test]
