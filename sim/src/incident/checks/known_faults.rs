@@ -149,11 +149,13 @@ impl Inquiry<'_> {
     fn has_started_before_cut(&self) -> bool {
         let recently = self.at.saturating_sub(2 * LEASE)..self.at;
         let mut cuts = self.run.splits.iter().map(|split| split.start).filter(|began| recently.contains(began));
-        cuts.any(|began| {
-            let just_before = self.run.around(&(began.saturating_sub(LEASE)..began));
-            let was_down = |node: &usize| just_before.iter().any(|now| !now.nodes[*node].process.exists());
-            just_before.last().is_some_and(|now| now.nodes_with(|node| node.process.exists()).iter().any(was_down))
-        })
+        cuts.any(|began| self.has_node_started(&(began.saturating_sub(LEASE)..began)))
+    }
+
+    fn has_node_started(&self, period: &Period) -> bool {
+        let snapshots = self.run.around(period);
+        let was_down = |node: &usize| snapshots.iter().any(|now| !now.nodes[*node].process.exists());
+        snapshots.last().is_some_and(|now| now.nodes_with(|node| node.process.exists()).iter().any(was_down))
     }
 
     /// Whether an operation has waited for a node that fell silent while the owners were changing. The next epoch waits for
@@ -165,7 +167,11 @@ impl Inquiry<'_> {
         let recently = operation.time.start.saturating_sub(LEASE)..operation.time.end;
         let phases = &self.run.phases;
         let mut changes = phases.iter().zip(&phases[1..]).filter(|(_, after)| recently.contains(&after.period.start));
-        changes.any(|(before, after)| has_fallen_silent(before, after) && self.were_owners_changing(after.period.start))
+        changes.any(|(before, after)| {
+            let since_silence = after.period.start..operation.time.end;
+            let are_changing = self.were_owners_changing(after.period.start) || self.has_node_started(&since_silence);
+            has_fallen_silent(before, after) && are_changing
+        })
     }
 
     fn were_owners_changing(&self, at: Duration) -> bool {

@@ -42,6 +42,9 @@ fn a_wait_for_all_keys_is_known_only_if_a_host_vanishes_while_the_owners_change(
     let wait = |story: Story| story.at(10).crash(&[N3]).time_out(N1);
     wait(Story::of(MAJORITY).at(9).step("cordon n3", &[N3])).assert_shows(KnownFault::HostVanishesAsItGivesUpItsKeys);
     wait(Story::of(MAJORITY)).assert_is_new(Property::Serves);
+
+    let joining = Story::of(&format!("{MAJORITY} ; nodes 1 spare")).at(10).crash(&[N3]).at(11).start(&[N4]);
+    joining.time_out(N1).assert_shows(KnownFault::HostVanishesAsItGivesUpItsKeys);
 }
 
 #[test]
