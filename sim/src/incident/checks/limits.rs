@@ -102,10 +102,16 @@ pub(super) fn returns_of_replaced_voters(run: &Circumstances<'_>) -> Vec<Period>
     for reset in run.steps_with(Command::ResetMajority.word()) {
         for node in &reset.nodes {
             let returns = reset.periods.iter().filter_map(|period| return_unaware(run.history, *node, period.end));
-            episodes.extend(returns.map(|at| run.with_episodes(&(at..at))));
+            episodes.extend(returns.map(|at| run.with_episodes(&until_running(run.history, *node, at))));
         }
     }
     episodes
+}
+
+/// The replaced voters can settle by themselves while the reset node is down. The two groups meet only when it is back.
+fn until_running(history: &History, node: usize, since: Duration) -> Period {
+    let back = history.during(&(since..NEVER)).iter().find(|now| now.nodes[node].process.exists());
+    since..back.map_or(since, |now| now.at.max(since))
 }
 
 fn return_unaware(history: &History, reset_node: usize, reset_at: Duration) -> Option<Duration> {

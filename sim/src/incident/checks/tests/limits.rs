@@ -111,6 +111,16 @@ fn replaced_voters_serve_behind_a_cut_only_as_a_majority_that_has_not_met_the_re
 }
 
 #[test]
+fn replaced_voters_that_have_settled_alone_lack_the_writes_of_the_reset_node_until_it_is_back() {
+    const REPLACED: &[usize] = &[N2, N3];
+    let reset = Story::of(SYNCED).at(10).crash(REPLACED).step("run majority reset", &[N1]).settle();
+    let alone = reset.at(20).update(N1, "a").at(30).crash(&[N1]).start(REPLACED).settle();
+    let back = |story: Story| story.at(50).start(&[N1]).settle().at(60);
+    back(alone.clone().at(40).read(N2, "")).read(N2, "a").assert_allowed_by(Rule::SetAside);
+    back(alone).read(N2, "").read(N2, "a").assert_violates(Property::Linearizable);
+}
+
+#[test]
 fn a_slow_link_excuses_only_timeouts_while_data_moves() {
     let joining = |link: &str| {
         let story = Story::of(&format!("nodes 3 ; nodes 1 spare ; bandwidth link={link}"));
