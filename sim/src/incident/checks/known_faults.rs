@@ -93,6 +93,7 @@ impl Inquiry<'_> {
     fn is_due_to_interim_cluster(&self) -> bool {
         let run = self.run;
         match (self.property, self.case(), self.operation()) {
+            (Property::StatusTells, Some(case), _) => has_interim_count(run, &case),
             (Property::StatusTells, ..) => false,
             (_, Some(case), _) => case.is_due_to_interim_cluster(),
             (Property::Linearizable | Property::LockIsExclusive, _, Some(operation)) => {
@@ -186,6 +187,12 @@ impl Inquiry<'_> {
         let mut changes = self.run.phases.iter().skip(1).map(|phase| phase.period.start);
         has_drained || changes.any(|changed| just_before.contains(&changed))
     }
+}
+
+/// A number does not show which of its updates is missing, so the loss of one from an interim cluster may be named as any.
+fn has_interim_count(run: &Circumstances<'_>, case: &Case<'_>) -> bool {
+    let is_interim = |write: &Operation| write.may_have_written() && run.has_interim_cluster(&write.time);
+    matches!(case.kind, Kind::Counter | Kind::Stock) && run.operations_of(case.key).any(|(_, write)| is_interim(write))
 }
 
 fn has_fallen_silent(before: &Phase, after: &Phase) -> bool {
