@@ -33,6 +33,7 @@ known_faults! {
     MovingPartitionMakesTwoOwners,
     MovingPartitionOverlapsAShard,
     StartBeforeACutMakesTwoOwners,
+    DriftingClockExpiresCalls,
     ReturningLeaverHidesALoss,
     FullNodeTearsATransaction,
     CacheAcknowledgesWithoutAReplica,

@@ -8,7 +8,7 @@ use super::circumstances::{Circumstances, Phase};
 use super::full_stores;
 use super::loss_rules::Case;
 use crate::incident::findings::{Breach, Property, Subject};
-use crate::incident::history::{NodeState, Operation, Outcome, Period, Process, Snapshot, Volume, overlap};
+use crate::incident::history::{NodeState, Nodes, Operation, Outcome, Period, Process, Snapshot, Volume, overlap};
 use crate::incident::known_faults::KnownFault;
 use crate::incident::script::{Kind, Verb};
 
@@ -20,7 +20,8 @@ pub(super) fn recognise(run: &Circumstances<'_>, breach: &Breach) -> Option<Know
     let of_majority = || inquiry.of_late_volumes().or_else(|| inquiry.of_leases());
     let of_default_mode = || inquiry.of_refused_replicas().or_else(|| inquiry.of_returning_leaver());
     let of_mode = if run.settings.has_majority_rule { of_majority() } else { of_default_mode() };
-    of_mode.or_else(|| inquiry.of_torn_transaction()).or_else(|| inquiry.of_silent_cache())
+    let of_full_stores = || inquiry.of_torn_transaction().or_else(|| inquiry.of_silent_cache());
+    of_mode.or_else(of_full_stores).or_else(|| inquiry.of_drifted_deadline())
 }
 
 struct Inquiry<'a> {
@@ -200,6 +201,27 @@ fn has_fallen_silent(before: &Phase, after: &Phase) -> bool {
         let has_stopped = was != is && matches!(is, Process::Crashed | Process::Paused);
         has_stopped || !links.without_gossip.is_subset(&links_before.without_gossip)
     })
+}
+
+/// Clocks.
+impl Inquiry<'_> {
+    /// A caller names its deadline on the receiver's clock, with which it has compared its own too long ago.
+    fn of_drifted_deadline(&self) -> Option<KnownFault> {
+        let run = self.run;
+        let failed = match self.property {
+            Property::Serves => self.operation()?,
+            Property::Reachable => self.case()?.reader,
+            _ => return None,
+        };
+        let drifts = run.history.steps.iter().filter(|step| step.text.contains("drift="));
+        let drifting: Nodes = drifts.flat_map(|step| step.nodes.clone()).collect();
+        let holders = run.holders_in(&failed.time, failed.key?).into_iter().flatten();
+        let needs_drifting_node = holders.chain([&failed.node]).any(|node| drifting.contains(node));
+        let has_drifted_enough = run.settings.drift_in(failed.time.end) >= run.settings.deadline;
+        let has_no_other_cause = failed.outcome == Outcome::NotExecuted || run.is_settled(&failed.time);
+        (needs_drifting_node && has_drifted_enough && has_no_other_cause)
+            .then_some(KnownFault::DriftingClockExpiresCalls)
+    }
 }
 
 /// The default mode.

@@ -38,6 +38,17 @@ fn a_shard_that_runs_twice_is_known_only_if_a_clock_drifts_while_a_partition_mov
 }
 
 #[test]
+fn a_refused_call_is_known_only_if_a_clock_has_drifted_by_its_deadline() {
+    let refused_at = |second, drifting| {
+        let story = Story::of(&format!("{MAJORITY} ; data deadline=2s ; at 0s clock n1 drift=-9%"));
+        story.step("clock drift=-9%", &[drifting]).at(second).fail(N1, Outcome::NotExecuted)
+    };
+    refused_at(30, N1).assert_shows(KnownFault::DriftingClockExpiresCalls);
+    refused_at(10, N1).assert_is_new(Property::Serves);
+    refused_at(30, N3).assert_is_new(Property::Serves);
+}
+
+#[test]
 fn a_wait_for_all_keys_is_known_only_if_a_host_vanishes_while_the_owners_change() {
     let wait = |story: Story| story.at(10).crash(&[N3]).time_out(N1);
     wait(Story::of(MAJORITY).at(9).step("cordon n3", &[N3])).assert_shows(KnownFault::HostVanishesAsItGivesUpItsKeys);
