@@ -171,7 +171,9 @@ impl Inquiry<'_> {
         let mut changes = phases.iter().zip(&phases[1..]).filter(|(_, after)| recently.contains(&after.period.start));
         changes.any(|(before, after)| {
             let since_silence = after.period.start..operation.time.end;
-            let are_changing = self.were_owners_changing(after.period.start) || self.has_node_started(&since_silence);
+            let are_changing = self.were_owners_changing(after.period.start)
+                || self.has_node_started(&since_silence)
+                || are_several_silent(after);
             has_fallen_silent(before, after) && are_changing
         })
     }
@@ -194,6 +196,13 @@ impl Inquiry<'_> {
 fn has_interim_count(run: &Circumstances<'_>, case: &Case<'_>) -> bool {
     let is_interim = |write: &Operation| write.may_have_written() && run.has_interim_cluster(&write.time);
     matches!(case.kind, Kind::Counter | Kind::Stock) && run.operations_of(case.key).any(|(_, write)| is_interim(write))
+}
+
+/// The failover of one of them changes the owners, while the other one is not declared dead yet.
+fn are_several_silent(phase: &Phase) -> bool {
+    let unreached = phase.nodes.iter().map(|(_, links)| links.without_gossip.len());
+    let of_cut_nodes = Vec::from_iter(unreached.filter(|peers| *peers > 0));
+    of_cut_nodes.len() > 1 && of_cut_nodes.iter().all(|peers| *peers > 1)
 }
 
 fn has_fallen_silent(before: &Phase, after: &Phase) -> bool {

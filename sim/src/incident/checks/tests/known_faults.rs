@@ -56,6 +56,10 @@ fn a_wait_for_all_keys_is_known_only_if_a_host_vanishes_while_the_owners_change(
 
     let joining = Story::of(&format!("{MAJORITY} ; nodes 1 spare")).at(10).crash(&[N3]).at(11).start(&[N4]);
     joining.time_out(N1).assert_shows(KnownFault::HostVanishesAsItGivesUpItsKeys);
+
+    let cut = |side| Story::of("nodes 5 ; options --expect 5 --majority").at(10).cut(side).time_out(N1);
+    cut(&[N3, N4]).assert_shows(KnownFault::HostVanishesAsItGivesUpItsKeys);
+    cut(&[N3]).assert_is_new(Property::Serves);
 }
 
 #[test]
