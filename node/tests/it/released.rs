@@ -227,7 +227,11 @@ fn a_node_serves_the_patches_collections_and_unsharded_databases_of_0_1_6() {
     let before = stored_state(&testbed, "state");
     let node = start_voter(&testbed, &["--save-sync"]);
     wait_until("the node has its majority", || served(&node, "GET string") == "$1 s");
-    assert_eq!(served(&node, "GETRANGE long 7998 -1\nEXPIRETIME long"), "$10 llappended :4102444800");
+    assert_eq!(served(&node, "GETRANGE long 7998 -1"), "$10 llappended");
+    let expiry = std::time::UNIX_EPOCH + std::time::Duration::from_secs(4_102_444_800);
+    let lifetime = expiry.duration_since(std::time::SystemTime::now()).unwrap().as_secs();
+    let ttl: u64 = served(&node, "TTL long").trim_start_matches(':').parse().unwrap();
+    assert!(ttl.abs_diff(lifetime) < 600, "the patch with the expiry is missing: {ttl} s instead of {lifetime} s");
     assert_eq!(served(&node, "LLEN list\nLINDEX list 249\nLINDEX list -1"), ":499 $7 changed $10 element499");
     assert_eq!(served(&node, "HLEN hash\nHGET hash field7\nHGET hash field499"), ":499 $-1 $3 499");
     assert_eq!(served(&node, "SCARD set\nSISMEMBER set member499"), ":500 :1");
