@@ -241,7 +241,10 @@ impl KeyHistory<'_> {
         };
         let callers = snapshots.last().and_then(|last| last.nodes.get(earlier.node).zip(last.nodes.get(later.node)));
         let is_other_side = |(one, other): (&NodeState, &NodeState)| {
-            one.present.is_disjoint(&other.present) && !self.has_changed_sides(earlier, &snapshots[0], &other.present)
+            // A write that has waited for a failover ends before a snapshot shows its epoch.
+            let at_write = self.history.during(&(earlier.time.end..earlier.time.end + SNAPSHOT_DELAY));
+            let has_changed_sides = at_write.iter().any(|then| self.has_changed_sides(earlier, then, &other.present));
+            one.present.is_disjoint(&other.present) && !has_changed_sides
         };
         snapshots.iter().all(is_dead) && callers.is_some_and(is_other_side)
     }
