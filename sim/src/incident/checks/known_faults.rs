@@ -96,7 +96,7 @@ impl Inquiry<'_> {
         match (self.property, self.case(), self.operation()) {
             (Property::StatusTells, Some(case), _) => has_interim_count(run, &case),
             (Property::StatusTells, ..) => false,
-            (_, Some(case), _) => case.is_due_to_interim_cluster(),
+            (_, Some(case), _) => case.is_due_to_interim_cluster() || has_interim_count(run, &case),
             (Property::Linearizable | Property::LockIsExclusive, _, Some(operation)) => {
                 operation.key.is_some_and(|key| run.has_interim_cluster(&run.since_settled_read(key, operation)))
             }
