@@ -7,10 +7,10 @@ use super::circumstances::{Circumstances, Phase};
 use super::loss_rules::Case;
 use super::values::Judged;
 use super::{full_stores, limits, slow_disks};
-use crate::incident::anomalies::SNAPSHOT_DELAY;
+use crate::incident::anomalies::{SNAPSHOT_DELAY, is_acknowledged_write};
 use crate::incident::findings::{Findings, Property, Rule, Subject};
-use crate::incident::history::{Operation, Period, SetAside, Snapshot, Status, overlap};
-use crate::incident::script::Verb;
+use crate::incident::history::{Nodes, Operation, Period, SetAside, Snapshot, Status, overlap};
+use crate::incident::script::{Kind, Verb};
 
 /// The kinds of problems that tell of missing values.
 const ABOUT_VALUES: [&str; 2] = ["gaps", "values_lost"];
@@ -123,27 +123,44 @@ impl Aftermath<'_> {
         let write = self.operation(loss.miss.write);
         // A loss shows only when its gap closes, which may be some episodes later.
         let trouble = self.run.last_whole_before(self.episode.start).min(self.episode.start)..self.episode.end;
-        let at = (write.time.end + SNAPSHOT_DELAY).max(trouble.start);
-        let before = &self.run.history.during(&(at..at))[0];
-        let mut witnesses = before.nodes_with(|node| node.process.exists());
-        if overlap(&write.time, &trouble) {
-            witnesses = &witnesses & &before.nodes[write.node].present;
-        }
-        let keeps_files =
-            |node: usize| self.run.settings.saves && self.run.history.disk_losses.iter().all(|loss| loss.node != node);
-        witnesses.retain(|node| keeps_files(*node) || self.run.ends_in(&trouble).all(|end| end.node != *node));
+        let witnesses = self.witnesses_of(write, &trouble);
+        let has_no_witness = |lost: &Operation| self.witnesses_of(lost, &trouble).is_empty();
         // The values of a second cluster close the gaps of the first one.
         let is_covered_up = self.run.has_second_cluster(self.episode);
         // As in `check_lost_writes`, the count of a lost merge ends with the process that has it.
         let has_forgotten_merge =
             may_have_lost_merge && self.counted_lost_writes() > 0 && self.run.ends_in(self.episode).next().is_some();
-        let is_forgotten = witnesses.is_empty() || has_forgotten_merge;
+        let is_forgotten = self.writes_that_may_be(write).any(has_no_witness) || has_forgotten_merge;
         let is_restored = limits::are_witnesses_behind_snapshots(self.run, &witnesses, &trouble, status);
         let rule = is_forgotten.then_some(Rule::Forgotten).or(is_covered_up.then_some(Rule::NewSeeds));
         let rule = rule.or(is_restored.then_some(Rule::RestoredMajority));
         findings.classify(Property::StatusTells, Subject::Miss(loss.miss).at(status.time.end), rule, || {
             format!("{} is lost, and the status says: {}", self.run.history.describe(loss.miss.write), status.summary)
         });
+    }
+
+    /// The nodes that may know of a write after some trouble.
+    fn witnesses_of(&self, write: &Operation, trouble: &Period) -> Nodes {
+        let at = (write.time.end + SNAPSHOT_DELAY).max(trouble.start);
+        let before = &self.run.history.during(&(at..at))[0];
+        let mut witnesses = before.nodes_with(|node| node.process.exists());
+        if overlap(&write.time, trouble) {
+            witnesses = &witnesses & &before.nodes[write.node].present;
+        }
+        let keeps_files =
+            |node: usize| self.run.settings.saves && self.run.history.disk_losses.iter().all(|loss| loss.node != node);
+        witnesses.retain(|node| keeps_files(*node) || self.run.ends_in(trouble).all(|end| end.node != *node));
+        witnesses
+    }
+
+    /// A number does not show which update it lacks, so a later one of this episode may be the lost one.
+    fn writes_that_may_be<'s>(&'s self, lost: &'s Operation) -> impl Iterator<Item = &'s Operation> {
+        let is_number = |key: &usize| matches!(self.run.history.keys[*key].kind, Some(Kind::Counter | Kind::Stock));
+        let of_number = lost.key.filter(is_number).into_iter().flat_map(|key| self.run.operations_of(key));
+        let is_later = |write: &&Operation| {
+            is_acknowledged_write(write) && (lost.time.start..self.episode.end).contains(&write.time.start)
+        };
+        of_number.map(|(_, write)| write).filter(is_later).chain([lost])
     }
 
     /// How many keys with lost writes the nodes have counted in this period.
