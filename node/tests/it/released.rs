@@ -228,7 +228,7 @@ fn a_node_serves_the_patches_collections_and_unsharded_databases_of_0_1_6() {
     let node = start_voter(&testbed, &["--save-sync"]);
     wait_until("the node has its majority", || served(&node, "GET string") == "$1 s");
     assert_eq!(served(&node, "GETRANGE long 7998 -1"), "$10 llappended");
-    let expiry = std::time::UNIX_EPOCH + std::time::Duration::from_secs(4_102_444_800);
+    let expiry = std::time::UNIX_EPOCH + Duration::from_secs(4_102_444_800);
     let lifetime = expiry.duration_since(std::time::SystemTime::now()).unwrap().as_secs();
     let ttl: u64 = served(&node, "TTL long").trim_start_matches(':').parse().unwrap();
     assert!(ttl.abs_diff(lifetime) < 600, "the patch with the expiry is missing: {ttl} s instead of {lifetime} s");
