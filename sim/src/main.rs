@@ -313,9 +313,6 @@ fn run(cli: &Cli) -> Result<ExitCode, String> {
             if trace.iter().chain(report).any(is_plan) {
                 return Err(format!("{} is the plan: name another file for the results", plan.display()));
             }
-            if trace.is_some() && trace == report {
-                return Err("the report would overwrite the trace: name two files".into());
-            }
             let outputs = Outputs { json: cli.json, trace: trace.as_deref(), report: report.as_deref() };
             let code = match read(plan)? {
                 Version::One(plan) => outputs.run_plan(plan, *seed),

@@ -152,7 +152,6 @@ fn wrong_arguments_are_explained_and_exit_with_2() {
         (vec!["shrink", good, "--seed", "5"], "there is nothing to shrink"),
         (vec!["run", bad.to_str().unwrap()], "line 2"),
         (vec!["run", "no-such-file"], "no-such-file"),
-        (vec!["run", good, "--trace", "out", "--report", "out"], "name two files"),
         (vec!["sweep", "--profile", "pr", "--seeds", "9..3"], "A below B"),
         (vec!["shrink", good, "--seed", "5", "--budget", "soon"], "is not a time"),
         (vec!["run", "/dev/zero"], "at most 16 MiB"),
