@@ -64,7 +64,7 @@ impl Queue {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::test_kit::network::address_of;
+    use crate::test_kit::addresses::address_of;
 
     const MS: Duration = Duration::from_millis(1);
 

@@ -75,6 +75,7 @@ impl Process {
             cluster: machine.cluster,
             name: machine.name,
             address: machine.address.ip(),
+            behind_vpn: None,
             network: network.clone(),
             clock: Clock::new(&runtime, now),
             quic_runtime: Arc::new(quinn::TokioRuntime),

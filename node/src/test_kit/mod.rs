@@ -25,6 +25,7 @@
 //! });
 //! ```
 
+mod addresses;
 mod bandwidth;
 mod disk;
 #[doc(hidden)]

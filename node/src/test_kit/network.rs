@@ -5,7 +5,7 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::fmt;
 use std::io::{self, IoSliceMut};
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
@@ -18,6 +18,7 @@ use swimring_membership::ordered::OrderedMap;
 use swimring_runtime::lock::Lock;
 use swimring_runtime::transport::closed_ports::PortUnreachable;
 
+use super::addresses::{Addresses, address_of};
 use super::bandwidth::LimitedLink;
 use super::host::Clock;
 use super::icmp::Icmp;
@@ -33,24 +34,8 @@ const HEADER_BYTES: usize = 28;
 /// The first port that is given to a socket which asks for any.
 const FREE_PORTS_FROM: u16 = 40_000;
 
-/// The address of the node with this number.
-pub(super) fn address_of(number: usize) -> IpAddr {
-    Ipv4Addr::from(0x0a00_0001 + number as u32).into()
-}
-
-/// The number of the node with this address, if it can be one.
-pub(super) fn number_of(address: IpAddr) -> Option<usize> {
-    let IpAddr::V4(address) = address else { return None };
-    u32::from(address).checked_sub(0x0a00_0001).map(|number| number as usize)
-}
-
-fn path_of(ends: &Ends) -> Path {
-    let number = |end: SocketAddr| number_of(end.ip()).unwrap_or(usize::MAX);
-    let is_gossip = ends.from.port() == PORT || ends.to.port() == PORT;
-    Path { from: number(ends.from), to: number(ends.to), port: if is_gossip { Port::Gossip } else { Port::Calls } }
-}
-
 struct State {
+    addresses: Addresses,
     sockets: OrderedMap<SocketAddr, Arc<Inbox>>,
     links: LinkRules,
     icmp: Icmp,
@@ -80,6 +65,12 @@ struct InFlight {
 }
 
 impl State {
+    fn path_of(&self, ends: &Ends) -> Path {
+        let number = |end: SocketAddr| self.addresses.node_at(end.ip()).unwrap_or(usize::MAX);
+        let is_gossip = ends.from.port() == PORT || ends.to.port() == PORT;
+        Path { from: number(ends.from), to: number(ends.to), port: if is_gossip { Port::Gossip } else { Port::Calls } }
+    }
+
     /// Uses the ports in turn. If all are taken, returns one that is.
     fn free_port(&mut self, host: IpAddr) -> u16 {
         let mut ports = (self.last_bound_port..=u16::MAX).skip(1).chain(FREE_PORTS_FROM..=u16::MAX);
@@ -95,7 +86,7 @@ impl State {
 
     /// Answers a datagram with "port unreachable". That arrives at `arrival`, unless it is limited or lost.
     fn refuse(&mut self, arrival: Duration, sender: &Arc<Inbox>, datagram: Datagram) {
-        let back = self.links.quality(path_of(&Ends { from: datagram.to, to: datagram.from }));
+        let back = self.links.quality(self.path_of(&Ends { from: datagram.to, to: datagram.from }));
         // A firewall that rejects lets errors about its own packets in.
         let is_lost = !back.rejects && self.random.chance(back.loss.unwrap_or(0));
         if self.icmp.may_send(arrival, datagram.to.ip(), datagram.from.ip()) && !is_lost {
@@ -147,6 +138,7 @@ pub(super) struct Network(Arc<Lock<State>>);
 impl Network {
     pub(super) fn new(random: Rng, trace: Trace) -> Self {
         Self(Arc::new(Lock::new(State {
+            addresses: Addresses::default(),
             sockets: OrderedMap::new(),
             links: LinkRules::new(),
             icmp: Icmp::default(),
@@ -189,6 +181,15 @@ impl Network {
         change(&mut self.0.lock().links)
     }
 
+    pub(super) fn addresses<T>(&self, change: impl FnOnce(&mut Addresses) -> T) -> T {
+        change(&mut self.0.lock().addresses)
+    }
+
+    /// The present address of a node.
+    pub(super) fn address(&self, number: usize) -> IpAddr {
+        self.0.lock().addresses.of(number)
+    }
+
     /// Puts a router without mappings in front of a node.
     pub(super) fn set_router(&self, number: usize, lifetime: Duration) {
         self.0.lock().routers.insert(address_of(number), Router::new(lifetime));
@@ -213,13 +214,14 @@ impl Network {
 
     /// Removes the sockets of a node that was killed. What is in flight from it still arrives.
     pub(super) fn unplug(&self, number: usize) {
-        let address = address_of(number);
+        let address = self.address(number);
         self.0.lock().sockets.retain(|socket, _| socket.ip() != address);
     }
 
     /// Lets the machine of a node refuse packets once its process has ended, until the next one listens.
     pub(super) fn keep_host(&self, number: usize) {
-        self.0.lock().icmp.hosts_without_process.insert(address_of(number));
+        let address = self.address(number);
+        self.0.lock().icmp.hosts_without_process.insert(address);
     }
 
     /// Hands over everything that has arrived by `now`. Returns whether anything was or is in flight.
@@ -286,7 +288,7 @@ impl Network {
         if let Some(router) = state.routers.get_mut(&from.ip()) {
             ends = router.outwards(now, ends, &mut state.next_port);
         }
-        let path = path_of(&ends);
+        let path = state.path_of(&ends);
         state.links.note_packet(path);
         let quality = state.links.quality(path);
         let latency = quality.latency.unwrap_or_default();

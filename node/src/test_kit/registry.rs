@@ -2,6 +2,7 @@
 
 use std::sync::Weak;
 
+use super::incident::script::Cluster;
 use super::world::{Shared, seed_of};
 
 /// How the [discovery](super::Sim::use_discovery) of seeds fails.
@@ -16,12 +17,12 @@ pub enum DiscoveryFault {
     Lists(Vec<usize>),
 }
 
-/// What the registry answers. Without a fault, it lists the nodes that run.
-pub(super) async fn list_seeds(shared: Weak<Shared>) -> Result<Vec<String>, &'static str> {
+/// What the registry answers. Without a fault, it lists the nodes that run in the cluster.
+pub(super) async fn list_seeds(shared: Weak<Shared>, cluster: Cluster) -> Result<Vec<String>, &'static str> {
     let shared = shared.upgrade().ok_or("the test is over")?;
     let fault = shared.lock().discovery_fault.clone();
     let numbers = match fault {
-        None => shared.lock().running_numbers(),
+        None => shared.lock().running_in(cluster),
         Some(DiscoveryFault::Lists(numbers)) => numbers,
         Some(DiscoveryFault::Error) => return Err("the registry is unavailable"),
         Some(DiscoveryFault::Hangs) => std::future::pending().await,

@@ -608,7 +608,7 @@ impl Starting {
             .unwrap_or_else(|_| panic!("n{number} does not start: the application has panicked, or was killed"))
     }
 
-    async fn finish(self) -> Swimring {
+    pub(super) async fn finish(self) -> Swimring {
         let number = self.number;
         self.result().await.unwrap_or_else(|problem| panic!("n{number} does not start: {problem}"))
     }

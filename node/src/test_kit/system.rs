@@ -14,9 +14,10 @@ use swimring_runtime::transport::simulated_identity::identity_of;
 use swimring_runtime::transport::system::{Resolving, SaveDirectory, Socket, StateDirectory, System};
 use tokio::runtime::Handle;
 
+use super::addresses::outer_address_of;
 use super::disk::Disk;
 use super::host::{Clock, shifted};
-use super::network::{Network, address_of};
+use super::network::Network;
 
 /// What a node's clock shows when the simulation begins. It is never zero in production either.
 const CLOCK_BEGINS_AT: Duration = Duration::from_secs(1_000);
@@ -27,6 +28,8 @@ pub(super) struct SimulatedSystem {
     pub(super) cluster: Name,
     pub(super) name: Name,
     pub(super) address: IpAddr,
+    /// The number of the machine, if `address` is that of a VPN.
+    pub(super) behind_vpn: Option<usize>,
     pub(super) network: Network,
     pub(super) clock: Clock,
     pub(super) quic_runtime: Arc<dyn quinn::Runtime>,
@@ -37,10 +40,20 @@ pub(super) struct SimulatedSystem {
     pub(super) ahead_ms: Arc<AtomicI64>,
 }
 
+impl SimulatedSystem {
+    /// The address on the default route, if the VPN is down.
+    fn address_without_vpn(&self) -> Option<IpAddr> {
+        let is_down = |number: &usize| !self.network.addresses(|addresses| addresses.is_vpn_up(*number));
+        self.behind_vpn.filter(is_down).map(outer_address_of)
+    }
+}
+
 impl System for SimulatedSystem {
     fn bind(&self, address: SocketAddr) -> io::Result<Socket> {
         let socket = self.network.bind(self.address, address, self.clock.clone())?;
-        Ok(Socket::new(socket.address(), move |_| Ok(Arc::new(socket))))
+        // Only a machine with a VPN has a choice of addresses.
+        let local = if self.behind_vpn.is_some() { address.ip() } else { self.address };
+        Ok(Socket::new(SocketAddr::new(local, socket.address().port()), move |_| Ok(Arc::new(socket))))
     }
 
     fn runtime(&self) -> Arc<dyn quinn::Runtime> {
@@ -116,18 +129,20 @@ impl System for SimulatedSystem {
 
     fn resolve(&self, seed: &str) -> Resolving {
         let named = seed.strip_prefix('n').and_then(|rest| rest.split_once(':'));
-        let named = named.and_then(|(number, port)| Some((address_of(number.parse().ok()?), port.parse().ok()?)));
+        let named =
+            named.and_then(|(number, port)| Some((self.network.address(number.parse().ok()?), port.parse().ok()?)));
         let found = named.map(SocketAddr::from).or_else(|| seed.parse().ok());
         let problem = || io::Error::new(io::ErrorKind::NotFound, "simulated nodes are called n0, n1 and so on");
         Box::pin(std::future::ready(found.map(|address| vec![address]).ok_or_else(problem)))
     }
 
     fn has_address(&self, address: IpAddr) -> bool {
-        address == self.address
+        let is_inner = address == self.address && self.address_without_vpn().is_none();
+        is_inner || self.behind_vpn.map(outer_address_of) == Some(address)
     }
 
     fn address_towards(&self, _: SocketAddr) -> Option<IpAddr> {
-        Some(self.address)
+        Some(self.address_without_vpn().unwrap_or(self.address))
     }
 }
 

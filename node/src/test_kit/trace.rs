@@ -4,7 +4,7 @@ use std::fmt::{self, Display, Formatter};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use super::network::number_of;
+use super::addresses::number_of;
 
 /// A datagram that a node has sent. Its content is encrypted with keys that differ between runs.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]

@@ -1,6 +1,7 @@
 //! The processes of a simulation, and the loop that lets them take their steps, all on one thread.
 
 use std::fmt;
+use std::net::Ipv4Addr;
 use std::pin::Pin;
 use std::sync::atomic::AtomicI64;
 use std::sync::{Arc, MutexGuard};
@@ -18,8 +19,8 @@ use super::epoch::Epoch;
 use super::host::{Host, QUIET_STEP, STEP, Test, TestStatus};
 use super::incident::history::{History, Process};
 use super::incident::player::StageState;
-use super::incident::script::{Release, Script};
-use super::network::{Network, PORT, address_of};
+use super::incident::script::{Advertised, Cluster, Release, Script};
+use super::network::{Network, PORT};
 use super::panics::{Fatal, PanicWatch};
 use super::quic_runtime::QuicRuntime;
 use super::registry::{DiscoveryFault, list_seeds};
@@ -78,6 +79,8 @@ pub(super) struct Slot {
     pub(super) client_shutdown: ClientShutdown,
     /// Its state while it does not run.
     pub(super) afterwards: Process,
+    /// While it has the seeds of the second cluster: the state in which it has left the first one.
+    pub(super) in_second_cluster: Option<Process>,
 }
 
 impl Slot {
@@ -94,10 +97,28 @@ impl Slot {
             running: None,
             client_shutdown: ClientShutdown::default(),
             afterwards: Process::Spare,
+            in_second_cluster: None,
         }
     }
 
+    pub(super) fn cluster(&self) -> Cluster {
+        if self.in_second_cluster.is_some() { Cluster::Second } else { Cluster::First }
+    }
+
+    /// Gives a node that does not run the seeds of the other cluster.
+    pub(super) fn move_to_other_cluster(&mut self) {
+        match self.in_second_cluster.take() {
+            Some(earlier) => self.afterwards = earlier,
+            None => self.in_second_cluster = Some(self.afterwards),
+        }
+    }
+
+    /// Its state as a node of the first cluster.
     pub(super) fn process(&self) -> Process {
+        self.in_second_cluster.unwrap_or_else(|| self.process_in_any_cluster())
+    }
+
+    pub(super) fn process_in_any_cluster(&self) -> Process {
         match self {
             Self { running: None, .. } => self.afterwards,
             Self { is_paused: true, .. } => Process::Paused,
@@ -157,7 +178,21 @@ pub(super) struct State {
 
 impl State {
     pub(super) fn running_numbers(&self) -> Vec<usize> {
-        self.slots.iter().enumerate().filter(|(_, slot)| slot.running.is_some()).map(|(number, _)| number).collect()
+        self.running_in(Cluster::First)
+    }
+
+    pub(super) fn running_in(&self, cluster: Cluster) -> Vec<usize> {
+        let runs = |slot: &Slot| slot.running.is_some() && slot.cluster() == cluster;
+        (0..self.slots.len()).filter(|number| runs(&self.slots[*number])).collect()
+    }
+
+    /// The first nodes with which a cluster has begun. A node with seeds waits for another one, so a single one has none.
+    fn seeds_of(&self, cluster: Cluster) -> Vec<usize> {
+        let nodes: Vec<usize> = match self.started_for.as_ref().filter(|script| script.has_second_cluster()) {
+            Some(script) => script.nodes_of(cluster).filter(|node| !script.nodes[*node].is_spare).collect(),
+            None => (0..self.slots.len()).collect(),
+        };
+        if nodes.len() == 1 { Vec::new() } else { nodes.into_iter().take(SEEDS).collect() }
     }
 }
 
@@ -277,7 +312,8 @@ impl World {
                 let running = self.shared.lock().slots[number].running.take();
                 let client_shutdown = std::mem::take(&mut self.shared.lock().slots[number].client_shutdown);
                 let store = running.as_ref().and_then(|running| running.node.values.store());
-                let lost_writes = store.map_or(0, |store| store.lost_writes());
+                let is_in_first_cluster = self.shared.lock().slots[number].cluster() == Cluster::First;
+                let lost_writes = store.filter(|_| is_in_first_cluster).map_or(0, |store| store.lost_writes());
                 self.shared.lock().lost_writes_of_ended += lost_writes;
                 drop(self.nodes.get_mut(number).and_then(Option::take));
                 drop(client_shutdown);
@@ -300,13 +336,22 @@ impl World {
             release = release.or(Some(machine.release));
         }
         builder.host.released_formats = release.and_then(Release::formats);
+        let cluster = state.slots[number].cluster();
         if state.uses_discovery {
             let shared = Arc::downgrade(&self.shared);
-            return builder.discover(move || list_seeds(shared.clone()));
+            return builder.discover(move || list_seeds(shared.clone(), cluster));
         }
-        // A node with seeds waits for another one.
-        let seeds = if state.slots.len() == 1 { 0 } else { SEEDS.min(state.slots.len()) };
-        (0..seeds).map(seed_of).fold(builder, Builder::seed)
+        state.seeds_of(cluster).into_iter().map(seed_of).fold(builder, Builder::seed)
+    }
+
+    fn listen(&self, builder: Builder, number: usize, vpn: Option<Advertised>) -> Builder {
+        let address = self.shared.network.address(number);
+        let Some(advertised) = vpn else { return builder.listen((address, PORT).into()) };
+        let builder = builder.listen((Ipv4Addr::UNSPECIFIED, PORT).into());
+        match advertised {
+            Advertised::Address => builder.advertise(address),
+            Advertised::Route => builder,
+        }
     }
 
     fn start(&mut self, number: usize, now: Duration, done: oneshot::Sender<Result<Swimring, String>>) {
@@ -315,7 +360,9 @@ impl World {
         state.started += 1;
         let random = Rng::new(self.shared.seed).fork(2 + state.started);
         let builder = self.builder(&state, number);
-        let name = name_of(state.first + number);
+        let named_after = state.started_for.as_ref().map_or(number, |script| script.named_after(number));
+        let name = name_of(state.first + named_after);
+        let vpn = state.started_for.as_ref().and_then(|script| script.vpn);
         let may_get_stuck = state.started_for.as_ref().is_some_and(Script::has_stuck_runtimes);
         let gossip = may_get_stuck.then(|| Host::new(self.epoch.runtime_at(now), now));
         let slot = &mut state.slots[number];
@@ -326,7 +373,8 @@ impl World {
             cluster: cluster(),
             name,
             gossip_runtime: gossip.as_ref().map(|gossip| gossip.handle().clone()),
-            address: address_of(number),
+            address: self.shared.network.address(number),
+            behind_vpn: vpn.map(|_| number),
             network: self.shared.network.clone(),
             clock: host.clock().clone(),
             quic_runtime: Arc::new(QuicRuntime),
@@ -334,8 +382,7 @@ impl World {
             disk: slot.disk.clone(),
             ahead_ms: Arc::clone(&slot.ahead_ms),
         };
-        let builder =
-            builder.listen((address_of(number), PORT).into()).simulated(Arc::new(system)).arcs_log2(ARCS_LOG2);
+        let builder = self.listen(builder, number, vpn).simulated(Arc::new(system)).arcs_log2(ARCS_LOG2);
         let app = Arc::clone(&slot.app);
         let shared = Arc::clone(&self.shared);
         let runtime = host.handle().clone();

@@ -15,7 +15,7 @@ use tokio::time::sleep;
 
 use self::routed::Entrance;
 use super::history::{NEVER, Run, Task, mark};
-use super::script::Work;
+use super::script::{Cluster, Work};
 
 mod routed;
 
@@ -60,6 +60,10 @@ impl Application {
     }
 
     pub(super) async fn start(self, number: usize, builder: Builder) -> Result<Swimring, StartError> {
+        if self.stage.cluster_of(number) == Cluster::Second {
+            // The history is that of the first cluster.
+            return builder.arcs_log2(ARCS_LOG2).start().await;
+        }
         let recorder = Recorder { stage: self.stage.clone(), node: number };
         let mut builder = configure(builder, recorder.clone(), &self.work, self.copies);
         let mut entrances = Vec::new();

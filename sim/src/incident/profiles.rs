@@ -8,14 +8,16 @@ use super::script::words::time;
 use super::script::{Action, Link, ProcessAction, Quality, Script, Way, Who};
 
 mod caches;
+mod clusters;
 pub(crate) mod descriptions;
 mod disks;
 mod moves;
 mod overlap;
 mod owners;
 mod partitions;
+mod vpn;
 
-pub(crate) const NAMES: [&str; 14] = [
+pub(crate) const NAMES: [&str; 16] = [
     "partitions",
     "majority",
     "disks",
@@ -30,6 +32,8 @@ pub(crate) const NAMES: [&str; 14] = [
     "full-default",
     "full-majority",
     "owners",
+    "clusters",
+    "vpn",
 ];
 
 /// # Panics
@@ -52,6 +56,8 @@ pub(crate) fn draw(profile: &str, seed: u64) -> Script {
         "full-default" => overlap::draw_full(&mut draft, Mode::AllSidesServe),
         "full-majority" => overlap::draw_full(&mut draft, Mode::Majority),
         "owners" => owners::draw(&mut draft),
+        "clusters" => clusters::draw(&mut draft),
+        "vpn" => vpn::draw(&mut draft),
         other => panic!("there is no profile {other}"),
     }
     let text = draft.lines.join("\n");
@@ -114,6 +120,13 @@ impl Draft {
         let node = self.between(1, nodes);
         let drift = self.pick(&["-9%", "9.9%"]);
         self.add(format!("at 0s clock n{node} drift={drift}"));
+    }
+
+    /// Any of the modes, with or without persistence. Returns whether the nodes save their values.
+    fn add_any_mode(&mut self, expected: usize) -> bool {
+        let mode = self.pick(&["", "--save /values", "--majority", "--majority --save /values --save-sync"]);
+        self.add(format!("options --expect {expected} {mode}"));
+        mode.contains("--save")
     }
 
     fn add_routed_requests(&mut self, keys: usize) {
@@ -190,6 +203,8 @@ mod tests {
             ("full-majority", &["queues", "--eviction"]),
             ("upgrades", &["older", "release=0.1.5", "release=0.1.6", "queues"]),
             ("owners", &["via=service", "via=router", "via=front"]),
+            ("clusters", &["namesakes", "move", "swap-addresses", "wiped", "discovered", "--save-sync"]),
+            ("vpn", &["advertise=address", "advertise=route", "vpn-down all", "--majority"]),
         ] {
             let plans: String = (0..50).map(|seed| draw(profile, seed).to_string()).collect();
             assert_eq!(wanted.iter().find(|words| !plans.contains(**words)), None, "{profile}");

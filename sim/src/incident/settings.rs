@@ -17,6 +17,7 @@ pub(crate) struct Settings {
     /// The value of `--expect`.
     pub(super) expected: usize,
     pub(super) discovers_seeds: bool,
+    pub(super) has_two_clusters: bool,
     pub(super) saves: bool,
     pub(super) syncs: bool,
     pub(super) copies: u8,
@@ -47,7 +48,7 @@ impl Settings {
     /// Where the options of nodes differ, the weakest promise counts.
     pub(super) fn of(script: &Script) -> Self {
         let of_machine = |machine: &Machine| Self::of_options(script, &script.options_of(machine));
-        let (spares, founders): (Vec<_>, Vec<_>) = script.nodes.iter().partition(|machine| machine.is_spare);
+        let (spares, founders): (Vec<_>, Vec<_>) = script.nodes.iter().partition(|machine| !machine.is_founder());
         let founded = founders.into_iter().map(of_machine).reduce(Self::weaker);
         let founded = founded.unwrap_or_else(|| Self::of_options(script, &script.options));
         let takes_keys = |spare: &&Machine| {
@@ -80,6 +81,7 @@ impl Settings {
             has_majority_rule: options.majority,
             expected: options.expect,
             discovers_seeds: script.discovers_seeds,
+            has_two_clusters: script.has_second_cluster(),
             saves: options.save.is_some(),
             syncs: options.save_sync,
             copies: options.copies,

@@ -19,6 +19,7 @@ use super::settings::Settings;
 use super::stored::StoredValues;
 
 mod recording;
+mod two_clusters;
 
 const POLL_EVERY: Duration = Duration::from_millis(100);
 /// Between the first writes and the script, so that these are saved and shards run.
@@ -60,6 +61,9 @@ struct Clients {
 pub(super) async fn run(stage: Stage, script: &Script) {
     let clients = Clients::start(stage.clone(), script).await;
     clients.fill(script).await;
+    if script.has_second_cluster() {
+        clients.mark_clusters().await;
+    }
     for work in &script.work {
         if let Work::Tasks { keys, .. } = work {
             tokio::spawn(clients.clone().keep_commanding(*keys));
@@ -77,6 +81,9 @@ pub(super) async fn run(stage: Stage, script: &Script) {
     sleep(TAIL).await;
     for task in tasks {
         task.abort();
+    }
+    if script.has_second_cluster() {
+        clients.compare_clusters().await;
     }
     clients.finish(script).await;
 }

@@ -48,6 +48,12 @@ pub struct History {
     pub reported_lost_writes: u64,
     /// Whether effects or messages were still waiting when the run ended.
     pub has_waiting_messages: bool,
+    /// If the plan has two clusters: the first thing of each kind that has passed between them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub crossings: Vec<Crossing>,
+    /// Why the second cluster was not settled when the run ended.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub second_cluster_problem: Option<String>,
     pub end: Duration,
 }
 
@@ -261,6 +267,25 @@ pub struct Served {
     pub key: usize,
     pub via: Way,
     pub at: Duration,
+}
+
+/// A node was found with something of the other cluster.
+#[derive(Copy, Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Crossing {
+    pub node: usize,
+    pub at: Duration,
+    pub what: Crossed,
+}
+
+#[derive(Copy, Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Crossed {
+    /// It lists a process as a member.
+    Name,
+    /// It serves under the voters.
+    Vote,
+    /// It returns a value.
+    Value,
 }
 
 /// What `swimring status` has said.

@@ -12,6 +12,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use self::actions::Lasting;
 use self::files::Files;
 use self::metering::Metering;
+use self::second_cluster::Origins;
 use super::history::{History, NEVER, Nodes, PlayedStep, Process};
 use super::script::{Action, Load, Repeat, Script, Start, Step, Who};
 use crate::test_kit::Sim;
@@ -23,6 +24,7 @@ mod files;
 mod metering;
 mod observer;
 mod processes;
+mod second_cluster;
 
 const POLL_EVERY: Duration = Duration::from_millis(50);
 
@@ -45,6 +47,7 @@ pub(in crate::test_kit) struct StageState {
     full_stores: Nodes,
     /// While a script with sizes plays.
     metering: Option<Metering>,
+    origins: Origins,
 }
 
 /// One run of a script.
@@ -87,6 +90,9 @@ impl Stage {
             assert!(state.slots.is_empty(), "a plan starts all nodes of a test, but some have started already");
             state.started_for = Some(script.clone());
             state.uses_discovery |= script.discovers_seeds;
+        }
+        if script.has_second_cluster() {
+            return self.start_both_clusters(script, app_of).await;
         }
         let running = script.nodes.iter().filter(|machine| !machine.is_spare).count();
         let nodes = self.sim.add(running, &app_of).await;

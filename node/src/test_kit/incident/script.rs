@@ -61,6 +61,8 @@ pub struct Script {
     pub options: Options,
     /// Whether the seeds are all running nodes, instead of the first three.
     pub discovers_seeds: bool,
+    /// `None`: each machine has one interface, and its node listens on that.
+    pub vpn: Option<Advertised>,
     /// How packets travel without a fault.
     pub links: Vec<Link>,
     pub bandwidth: Bandwidth,
@@ -76,8 +78,47 @@ pub struct Machine {
     pub zone: Option<String>,
     /// Whether it is off until a step starts it.
     pub is_spare: bool,
+    /// The one whose seeds it has at first.
+    pub cluster: Cluster,
+    /// Whether it has the name of the node at the same position in the first cluster.
+    pub is_namesake: bool,
     pub release: Release,
     pub overrides: Overrides,
+}
+
+keywords! {
+    /// Both have the same token. The workload and the history are those of the first one.
+    #[derive(Default)]
+    Cluster {
+        #[default]
+        First = "first",
+        Second = "second",
+    }
+}
+
+keywords! {
+    /// What `--advertise` names, at a node that listens on all addresses and reaches the others only over a VPN.
+    Advertised {
+        Address = "address",
+        /// Nothing, so the node takes its address from the route to its seeds.
+        Route = "route",
+    }
+}
+
+impl Machine {
+    /// Whether it starts with the first cluster.
+    pub fn is_founder(&self) -> bool {
+        !self.is_spare && self.cluster == Cluster::First
+    }
+}
+
+impl Cluster {
+    pub fn other(self) -> Self {
+        match self {
+            Self::First => Self::Second,
+            Self::Second => Self::First,
+        }
+    }
 }
 
 keywords! {
@@ -297,6 +338,8 @@ pub enum Action {
         who: Who,
         ppm: i32,
     },
+    /// The VPN interface of these machines vanishes, with its address and its route.
+    VpnDown(Who),
     Run(Command, Who),
     Load(Load),
     /// Ends the faults that have no duration.
@@ -324,6 +367,10 @@ keywords! {
         Upgrade = "upgrade",
         /// A deploy of [`Release::after_rollback`].
         Rollback = "rollback",
+        /// A stopped node gets the seeds of the other cluster, and keeps its directories.
+        Move = "move",
+        /// Two stopped nodes get each other's addresses. Their host names follow.
+        SwapAddresses = "swap-addresses",
     }
 }
 
@@ -408,6 +455,21 @@ impl Script {
         self.steps.iter().map(drift_of).max().unwrap_or(0)
     }
 
+    /// The indexes of the nodes that begin in a cluster.
+    pub fn nodes_of(&self, cluster: Cluster) -> impl Iterator<Item = usize> {
+        (0..self.nodes.len()).filter(move |node| self.nodes[*node].cluster == cluster)
+    }
+
+    pub fn has_second_cluster(&self) -> bool {
+        self.nodes_of(Cluster::Second).next().is_some()
+    }
+
+    /// The index of the node whose name a node has.
+    pub fn named_after(&self, node: usize) -> usize {
+        let is_namesake = self.nodes.get(node).is_some_and(|machine| machine.is_namesake);
+        if is_namesake { node - self.nodes_of(Cluster::First).count() } else { node }
+    }
+
     pub fn has_stuck_runtimes(&self) -> bool {
         self.steps.iter().any(|step| matches!(step.action, Action::Process(ProcessAction::Stuck, _)))
     }
@@ -472,7 +534,7 @@ impl Action {
     pub fn is_healed(&self) -> bool {
         match self {
             Self::Link(_) | Self::Process(ProcessAction::Pause | ProcessAction::Stuck, _) => true,
-            Self::SlowDisk { .. } => true,
+            Self::SlowDisk { .. } | Self::VpnDown(_) => true,
             Self::Disk(action, _) => action.fault().is_some(),
             _ => false,
         }
@@ -504,7 +566,7 @@ impl Action {
         match self {
             Self::Link(link) => vec![&mut link.from, &mut link.to],
             Self::Process(_, who) | Self::Disk(_, who) | Self::Clock { who, .. } | Self::Run(_, who) => vec![who],
-            Self::SlowDisk { who, .. } | Self::Drift { who, .. } => vec![who],
+            Self::SlowDisk { who, .. } | Self::Drift { who, .. } | Self::VpnDown(who) => vec![who],
             Self::Load(load) => vec![&mut load.writers],
             Self::Heal | Self::Settle => Vec::new(),
         }

@@ -102,8 +102,8 @@ fn fewer_kinds(script: &Script) -> Vec<Script> {
 
 fn fewer_nodes(script: &Script) -> Vec<Script> {
     let (options, _) = script.options.values();
-    let running = script.nodes.iter().filter(|machine| !machine.is_spare).count();
-    let may_go = |index: &usize| script.nodes[*index].is_spare || running > options.expect.max(1);
+    let running = script.nodes.iter().filter(|machine| machine.is_founder()).count();
+    let may_go = |index: &usize| !script.nodes[*index].is_founder() || running > options.expect.max(1);
     (0..script.nodes.len()).rev().filter(may_go).filter_map(|index| without_node(script, index)).collect()
 }
 

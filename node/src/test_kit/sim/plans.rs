@@ -119,8 +119,12 @@ impl Sim {
         let started = self.0.lock().started_for.clone().unwrap_or_default();
         let fits = (script.nodes.is_empty() || script.nodes == machines)
             && (script.options.is_empty() || script.options == started.options)
+            && (script.vpn.is_none() || script.vpn == started.vpn)
             && (!script.has_stuck_runtimes() || started.has_stuck_runtimes());
-        assert!(fits, "this plan has its own nodes, options or `stuck`: start the nodes with `sim.start_for(plan, …)`");
+        assert!(
+            fits,
+            "this plan has its own nodes, options, `vpn` or `stuck`: start the nodes with `sim.start_for(plan, …)`"
+        );
         let whole = Script { nodes: machines, ..script.clone() };
         for step in &script.steps {
             if let Err(problem) = whole.validate_selections(step.action.clone()) {

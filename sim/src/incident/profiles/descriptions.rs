@@ -16,6 +16,8 @@ pub(crate) const DESCRIPTIONS: &[(&str, &str)] = &[
     ("full-default", "Like `overlap-default`, with stores that are full, and that evict in half of the plans"),
     ("full-majority", "Like `overlap-majority`, with stores that are full, and that evict in half of the plans"),
     ("owners", "Requests for services, routers and the front door in majority mode, while short partitions move"),
+    ("clusters", "Two clusters with one token and the same names, which swap addresses and nodes"),
+    ("vpn", "A cluster whose VPN restarts on some or all machines, also while nodes start"),
 ];
 
 #[cfg(test)]

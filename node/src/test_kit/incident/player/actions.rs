@@ -7,7 +7,7 @@ use tokio::time::timeout;
 
 use super::{Player, files};
 use crate::test_kit::incident::history::{DiskLoss, Nodes, Process, Volume};
-use crate::test_kit::incident::script::{Action, Command, DiskAction, Link, Who};
+use crate::test_kit::incident::script::{Action, Command, DiskAction, Link, Quality, Who};
 use crate::test_kit::links::{Rule, RuleId};
 
 /// How long `settle` waits for a cluster that cannot settle.
@@ -27,6 +27,7 @@ impl Player<'_> {
     pub(super) async fn begin(&self, action: &Action, random: &mut Rng) -> Lasting {
         let nodes = match action {
             Action::Link(link) => return self.add_link(link, random),
+            Action::VpnDown(who) => return self.stop_vpn(who, random),
             Action::Process(action, who) => self.change_processes(*action, &self.select(who, random)).await,
             Action::Disk(action, who) => {
                 self.select(who, random).into_iter().filter(|node| self.change_disk(*action, *node, random)).collect()
@@ -51,6 +52,11 @@ impl Player<'_> {
 
     /// Returns whether the action has hit anything.
     pub(super) async fn undo(&self, Lasting { action, nodes, rule }: Lasting) -> bool {
+        if matches!(action, Action::VpnDown(_)) {
+            for node in &nodes {
+                self.sim.shared().network.addresses(|addresses| addresses.end_vpn_fault(*node));
+            }
+        }
         if let Some(rule) = rule {
             self.sim.note(format!("the end of `{action}`"));
             return self.sim.shared().network.links(|links| links.remove(rule));
@@ -90,6 +96,19 @@ impl Player<'_> {
         Lasting { action: Action::Link(link.clone()), nodes, rule: Some(rule) }
     }
 
+    fn stop_vpn(&self, who: &Who, random: &mut Rng) -> Lasting {
+        let nodes = self.select(who, random);
+        let action = Action::VpnDown(who.clone());
+        self.sim.note(format!("`{action}`"));
+        let network = &self.sim.shared().network;
+        for node in &nodes {
+            network.addresses(|addresses| addresses.begin_vpn_fault(*node));
+        }
+        let to = self.select(&Who::All, random);
+        let rule = Rule { from: nodes.clone(), to, is_one_way: false, quality: Quality::cut() };
+        Lasting { action, nodes, rule: Some(network.links(|links| links.add(rule))) }
+    }
+
     fn set_clocks(&self, nodes: Nodes, ahead_ms: i64) -> Nodes {
         for node in &nodes {
             self.sim.set_clock_ahead(*node, ahead_ms);
@@ -120,7 +139,7 @@ impl Player<'_> {
             DiskAction::Full | DiskAction::ReadOnly => self.sim.fail_disk(node, action.fault()),
             DiskAction::Backup => _ = self.backups.lock().insert(node, saved),
             DiskAction::Snapshot => disk.take_snapshot(),
-            _ if self.sim.numbers().contains(&node) || self.starting.lock().contains(&node) => return false,
+            _ if self.is_in_use(node) => return false,
             DiskAction::Unmounted => return disk.unmount(Volume::Absent),
             DiskAction::ValuesUnmounted => return disk.unmount(Volume::ValuesAbsent),
             DiskAction::Mounted => return disk.mount(),
@@ -145,6 +164,11 @@ impl Player<'_> {
             }
         }
         true
+    }
+
+    fn is_in_use(&self, node: usize) -> bool {
+        let runs = self.sim.shared().lock().slots[node].running.is_some();
+        runs || self.starting.lock().contains(&node)
     }
 
     pub(super) fn record_disk_loss(&self, node: usize) {

@@ -51,6 +51,7 @@ impl Stage {
         if !self.has_begun() {
             return;
         }
+        self.look_for_crossings();
         for number in self.sim.numbers() {
             self.record_set_aside(number);
         }

@@ -17,14 +17,15 @@ const WRITE_AWAITED: Duration = Duration::from_millis(300);
 fn applies(action: ProcessAction, process: Process) -> bool {
     match action {
         ProcessAction::Crash | ProcessAction::Kill | ProcessAction::PowerCut => process.exists(),
-        ProcessAction::Start => !process.exists(),
+        ProcessAction::Start | ProcessAction::Move | ProcessAction::SwapAddresses => !process.exists(),
         _ => process == Process::Running,
     }
 }
 
 impl Player<'_> {
     fn those_for(&self, action: ProcessAction, nodes: &Nodes) -> Nodes {
-        &self.stage.nodes_with(|process| applies(action, process)) & nodes
+        let state = self.sim.shared().lock();
+        nodes.iter().copied().filter(|node| applies(action, state.slots[*node].process_in_any_cluster())).collect()
     }
 
     /// Returns the nodes that it has hit.
@@ -39,6 +40,8 @@ impl Player<'_> {
             ProcessAction::Start => return self.start(&nodes).await,
             ProcessAction::Deploy | ProcessAction::Upgrade | ProcessAction::Rollback => self.deploy(&nodes).await,
             ProcessAction::Pause | ProcessAction::Stuck | ProcessAction::Cordon => self.switch(action, &nodes, true),
+            ProcessAction::Move => return self.move_to_other_cluster(&nodes),
+            ProcessAction::SwapAddresses => return self.swap_addresses(&nodes),
         }
         nodes
     }
@@ -65,7 +68,8 @@ impl Player<'_> {
     }
 
     fn switch(&self, action: ProcessAction, nodes: &Nodes, is_on: bool) {
-        for number in &self.stage.nodes_with(Process::exists) & nodes {
+        // Any process that exists can crash.
+        for number in self.those_for(ProcessAction::Crash, nodes) {
             let node = self.sim.node(number);
             match action {
                 ProcessAction::Pause if is_on => self.sim.pause(number),
@@ -74,6 +78,24 @@ impl Player<'_> {
                 _ => drop(self.sim.spawn_on(number, async move { node.cordon(is_on).await })),
             }
         }
+    }
+
+    /// Returns the nodes that have moved.
+    fn move_to_other_cluster(&self, stopped: &Nodes) -> Nodes {
+        let nodes = stopped - &self.starting.lock();
+        for node in &nodes {
+            self.sim.note(format!("n{node} gets the seeds of the other cluster"));
+            self.sim.shared().lock().slots[*node].move_to_other_cluster();
+        }
+        nodes
+    }
+
+    /// Returns both nodes, or none if one of them runs.
+    fn swap_addresses(&self, stopped: &Nodes) -> Nodes {
+        let [one, other] = Vec::from_iter(stopped - &self.starting.lock())[..] else { return Nodes::new() };
+        self.sim.note(format!("n{one} and n{other} swap their addresses"));
+        self.sim.shared().network.addresses(|addresses| addresses.swap(one, other));
+        stopped.clone()
     }
 
     async fn crash(&self, nodes: &Nodes) {

@@ -9,8 +9,8 @@ use super::validate::Statement;
 use super::version_1;
 use super::words::{Parsed, call, canonical, delay, duration, number, pair, percent, statements, time, unknown, words};
 use super::{
-    Action, Data, Limit, Link, Load, Machine, Measure, Overrides, ProcessAction, Quality, Release, Repeat, Script,
-    Start, Step, Stored, Who, Work,
+    Action, Advertised, Data, Limit, Link, Load, Machine, Measure, Overrides, ProcessAction, Quality, Release, Repeat,
+    Script, Start, Step, Stored, Who, Work,
 };
 
 /// The majority rule allows no more, and whole nodes are too slow for more.
@@ -20,10 +20,11 @@ const SECOND: Duration = Duration::from_secs(1);
 const TASKS_SAVE_IN: Duration = Duration::from_millis(200);
 const SAVE_MAX: Duration = Duration::from_secs(5);
 const DRIFT_PPM_MAX: u32 = 500_000;
-const STATEMENTS: [&str; 15] = [
+const STATEMENTS: [&str; 16] = [
     "nodes",
     "options",
     "seeds",
+    "vpn",
     "link",
     "bandwidth",
     "data",
@@ -38,7 +39,7 @@ const STATEMENTS: [&str; 15] = [
     "expect",
 ];
 /// Each action, and how it is written.
-const USAGES: [(&str, &str); 11] = [
+const USAGES: [(&str, &str); 12] = [
     ("cut", "cut WHO [from WHO]"),
     ("oneway", "oneway WHO -> WHO"),
     ("reject", "reject WHO -> WHO"),
@@ -49,6 +50,7 @@ const USAGES: [(&str, &str); 11] = [
     ),
     ("disk", "disk WHO FAULT|slow=T"),
     ("clock", "clock WHO ahead=T|behind=T|drift=P%"),
+    ("vpn-down", "vpn-down WHO"),
     ("run", "run COMMAND at WHO"),
     ("load", "load rate=N [ops=read,update,put,delete] [writers=WHO] [churn=N]"),
     ("heal", "heal"),
@@ -108,6 +110,7 @@ impl Script {
             ["stored", rest @ ..] => self.stored = Some(Stored::parse(rest)?),
             ["seeds", "discovered"] => self.discovers_seeds = true,
             ["seeds", ..] => return Err("write `seeds discovered`, or leave it out for the first three nodes".into()),
+            ["vpn", rest @ ..] => self.vpn = Some(advertised(rest)?),
             ["restart", rest @ ..] => self.add_restart(rest)?,
             other if actions().contains(&canonical(other[0])) => {
                 return Err(format!("a step needs a time: `at 30s {text}`"));
@@ -118,7 +121,8 @@ impl Script {
     }
 
     fn add_nodes(&mut self, words: &[&str]) -> Parsed<()> {
-        let usage = "write `nodes N [zone=NAME] [release=VERSION] [older] [spare] [FLAGS]`";
+        let usage =
+            "write `nodes N [zone=NAME] [release=VERSION] [older] [spare] [cluster=second [namesakes]] [FLAGS]`";
         let (count, settings) = words.split_first().ok_or(usage)?;
         let count = within("the number of nodes", count, 1..=NODES_MAX)?;
         if self.nodes.len() + count > NODES_MAX {
@@ -126,10 +130,11 @@ impl Script {
         }
         let first_flag = settings.iter().position(|word| word.starts_with("--")).unwrap_or(settings.len());
         let (settings, flags) = settings.split_at(first_flag);
-        if flags
-            .iter()
-            .any(|word| ["older", "spare"].contains(word) || word.starts_with("zone=") || word.starts_with("release="))
-        {
+        let is_setting = |word: &&str| {
+            ["older", "spare", "namesakes"].contains(word)
+                || ["zone=", "release=", "cluster="].iter().any(|start| word.starts_with(start))
+        };
+        if flags.iter().any(is_setting) {
             return Err(format!("{usage}, in this order"));
         }
         let mut machine = Machine { overrides: Overrides::parse(flags)?, ..Machine::default() };
@@ -137,6 +142,8 @@ impl Script {
             match word.split_once('=') {
                 Some(("zone", zone)) => machine.zone = Some(name(zone)?),
                 Some(("release", release)) => machine.release = release.parse()?,
+                Some(("cluster", cluster)) => machine.cluster = cluster.parse()?,
+                None if *word == "namesakes" => machine.is_namesake = true,
                 None if *word == "older" => machine.release = Release::Of014,
                 None if *word == "spare" => machine.is_spare = true,
                 _ => return Err(usage.into()),
@@ -210,6 +217,11 @@ fn set_data(data: &mut Data, words: &[&str]) -> Parsed<()> {
         }
     }
     Ok(())
+}
+
+fn advertised(words: &[&str]) -> Parsed<Advertised> {
+    let what = if let [only] = words { only.strip_prefix("advertise=") } else { None };
+    what.ok_or("write `vpn advertise=address|route`")?.parse()
 }
 
 fn work(words: &[&str]) -> Parsed<Work> {
@@ -308,6 +320,7 @@ fn action(words: &[&str]) -> Parsed<Action> {
         (["clock", of, _], Some(("ahead", by))) => Action::Clock { who: who(of)?, ahead_ms: milliseconds(by)? },
         (["clock", of, _], Some(("behind", by))) => Action::Clock { who: who(of)?, ahead_ms: -milliseconds(by)? },
         (["clock", of, _], Some(("drift", by))) => Action::Drift { who: who(of)?, ppm: drift(by)? },
+        (["vpn-down", at], _) => Action::VpnDown(who(at)?),
         (["run", command @ .., "at", at], _) => Action::Run(command.join(" ").parse()?, who(at)?),
         (["load", rest @ ..], _) => Action::Load(load(rest)?),
         (["heal"], _) => Action::Heal,

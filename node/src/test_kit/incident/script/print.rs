@@ -4,7 +4,9 @@ use std::fmt::{Display, Formatter, Result};
 use std::time::Duration;
 
 use super::words::time;
-use super::{Action, Bandwidth, Data, Limit, Link, Load, Quality, Release, Script, Start, Step, Verb, Who, Work};
+use super::{
+    Action, Bandwidth, Cluster, Data, Limit, Link, Load, Quality, Release, Script, Start, Step, Verb, Who, Work,
+};
 
 impl Display for Script {
     fn fmt(&self, f: &mut Formatter<'_>) -> Result {
@@ -19,6 +21,12 @@ impl Display for Script {
                 Release::Of014 => write!(f, " older")?,
                 release => write!(f, " release={}", release.word())?,
             }
+            if equal[0].cluster == Cluster::Second {
+                write!(f, " cluster=second")?;
+            }
+            if equal[0].is_namesake {
+                write!(f, " namesakes")?;
+            }
             writeln!(f, "{}{}", if equal[0].is_spare { " spare" } else { "" }, equal[0].overrides)?;
         }
         if !self.options.is_empty() {
@@ -26,6 +34,9 @@ impl Display for Script {
         }
         if self.discovers_seeds {
             writeln!(f, "seeds discovered")?;
+        }
+        if let Some(advertised) = self.vpn {
+            writeln!(f, "vpn advertise={}", advertised.word())?;
         }
         write_lines(f, &self.links)?;
         if self.bandwidth != Bandwidth::default() {
@@ -99,6 +110,7 @@ impl Display for Action {
                 write!(f, "clock {who} {direction}={}", time(Duration::from_millis(ahead_ms.unsigned_abs())))
             }
             Self::Drift { who, ppm } => write!(f, "clock {who} drift={}%", f64::from(*ppm) / 10_000.0),
+            Self::VpnDown(who) => write!(f, "vpn-down {who}"),
             Self::Run(command, who) => write!(f, "run {} at {who}", command.word()),
             Self::Load(load) => load.fmt(f),
             Self::Heal => write!(f, "heal"),

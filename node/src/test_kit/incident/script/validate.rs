@@ -6,7 +6,7 @@ use std::time::Duration;
 use swimring_runtime::options::table::NodeOptions;
 
 use super::words::Parsed;
-use super::{Action, Command, DiskAction, Link, ProcessAction, Release, Script, Start, Step, Who, Work};
+use super::{Action, Cluster, Command, DiskAction, Link, ProcessAction, Release, Script, Start, Step, Who, Work};
 
 const LENGTH_MAX: Duration = Duration::from_secs(12 * 3_600);
 /// The history is in memory. A value lists its writes, so a key takes the square of its operations.
@@ -102,13 +102,23 @@ impl Script {
     }
 
     fn validate_nodes(&self) -> Parsed<()> {
-        let are_in_order = self.nodes.is_sorted_by_key(|machine| machine.is_spare);
+        let are_in_order = self.nodes.is_sorted_by_key(|machine| (machine.cluster, machine.is_spare));
         require(
-            are_in_order && self.nodes.first().is_none_or(|first| !first.is_spare),
-            "spare nodes come after the others",
+            are_in_order && self.nodes.first().is_none_or(|first| first.is_founder()),
+            "spare nodes come after the others of their cluster, and the second cluster after the first",
         )?;
-        let running = self.nodes.iter().filter(|machine| !machine.is_spare).count();
-        for options in self.options_of_nodes().take(running) {
+        let first_size = self.nodes_of(Cluster::First).count();
+        for (index, machine) in self.nodes.iter().enumerate().filter(|(_, machine)| machine.is_namesake) {
+            require(machine.cluster == Cluster::Second, "`namesakes` needs `cluster=second`")?;
+            require(self.named_after(index) < first_size, "the first cluster has too few names for these namesakes")?;
+        }
+        Cluster::ALL.iter().try_for_each(|cluster| self.validate_founders(*cluster))
+    }
+
+    fn validate_founders(&self, cluster: Cluster) -> Parsed<()> {
+        let founders = self.nodes.iter().filter(|machine| machine.cluster == cluster && !machine.is_spare);
+        let running = founders.clone().count();
+        for (options, _) in founders.map(|machine| self.options_of(machine).values()) {
             let lacks_majority = options.majority && 2 * running <= options.expect;
             let lacks_files = options.save.is_some() && running < options.expect;
             let can_form = !lacks_majority && !lacks_files;
@@ -171,6 +181,8 @@ impl Script {
         )?;
         let has_breaks = repeat.is_none_or(|repeat| repeat.every > lasts.unwrap_or_default());
         require(has_breaks, "`every` counts from one beginning to the next, so make it longer than `for`")?;
+        let needs_vpn = matches!(action, Action::VpnDown(_));
+        require(self.vpn.is_some() || !needs_vpn, "the machines have no VPN: add `vpn advertise=address`")?;
         // The application of a test may set these itself.
         if self.nodes.is_empty() {
             return Ok(());
@@ -186,8 +198,20 @@ impl Script {
                 require(nodes.any(|options| options.majority), "add `options --majority`")
             }
             Action::Process(ProcessAction::Start, who) => self.validate_fixed(who),
+            Action::Process(ProcessAction::Move, who) => self.validate_move(who),
+            Action::Process(ProcessAction::SwapAddresses, who) => require(
+                matches!(who, Who::Nodes(numbers) if numbers.len() == 2 && numbers[0] != numbers[1]),
+                "name two nodes, as in `swap-addresses nodes(n1 n2)`",
+            ),
             _ => Ok(()),
         }
+    }
+
+    fn validate_move(&self, who: &Who) -> Parsed<()> {
+        require(self.has_second_cluster(), "there is no other cluster: add `nodes 3 cluster=second`")?;
+        let Who::Nodes(numbers) = who else { return Err("name the nodes, as in `move n4`".into()) };
+        let is_namesake = |number: &usize| self.nodes[number - self.first()].is_namesake;
+        require(!numbers.iter().any(is_namesake), "a namesake cannot move, because its name is taken")
     }
 
     pub(in crate::test_kit) fn validate_selections(&self, mut action: Action) -> Parsed<()> {

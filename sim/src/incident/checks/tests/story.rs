@@ -45,7 +45,7 @@ impl Story {
         let history = History { first: 1, zones: vec![None; script.nodes.len()], keys, ..History::default() };
         let mut cluster = Snapshot::default();
         for machine in &script.nodes {
-            let process = if machine.is_spare { Process::Spare } else { Process::Running };
+            let process = if machine.is_founder() { Process::Running } else { Process::Spare };
             cluster.nodes.push(NodeState { process, ..NodeState::default() });
         }
         Self { settings: Settings::of(&script), history, cluster, now: Duration::ZERO, writes: BTreeMap::new() }
