@@ -20,6 +20,7 @@ mod planned;
 mod reporting;
 mod rollbacks;
 mod slow_disks;
+mod two_clusters;
 mod values;
 mod work;
 
@@ -34,6 +35,9 @@ pub(crate) fn check(history: &mut History, settings: Settings) -> Findings {
     if settings.has_majority_rule {
         majority::check(&run, &mut findings);
         owners::check(&run, &mut findings);
+    }
+    if settings.has_two_clusters {
+        two_clusters::check(&run, &mut findings);
     }
     reporting::check(&run, &judged, &mut findings);
     rollbacks::check_alarms(&run, &mut findings);

@@ -56,6 +56,7 @@ described! {
         ValueSurvives: "a write is lost only if a rule allows it",
         DeletionSurvives: "a deleted value returns only if a rule allows it",
         OneCluster: "new nodes do not serve as a cluster of their own",
+        ClustersStayApart: "no name, vote or value passes from one cluster into another",
         VotersFollow: "under the majority rule, the members of a settled cluster are its voters",
         Linearizable: "under the majority rule, each key is linearizable",
         LockIsExclusive: "under the majority rule, a lock is not granted twice",
