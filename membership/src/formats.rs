@@ -47,9 +47,11 @@ impl Formats {
     /// Patches: replicas get the changed parts of values, and owners intersect sets and measure the memory of a key. Also the
     /// unsharded Redis databases, and commands that are sent early.
     pub const PATCHES: Self = Self(32_768);
+    /// Cluster identities: the node says in its hello which cluster it is in, and refuses the nodes of others.
+    pub const CLUSTER_IDS: Self = Self(65_536);
 
     /// All formats that this release understands.
-    pub const OWN: Self = Self::OF_0_1_6;
+    pub const OWN: Self = Self(Self::OF_0_1_6.0 | Self::CLUSTER_IDS.0);
 
     /// What earlier releases understand. A simulated node can hide the rest.
     #[doc(hidden)]

@@ -273,6 +273,15 @@ impl Builder {
         }));
         self
     }
+
+    /// The name of this cluster, such as `production`. Nodes with different labels refuse each other, even if they have the
+    /// same token and their seeds lead to each other. So a copy of a cluster's volumes can run safely beside the original.
+    ///
+    /// Default: none. A node without a label accepts any, so a rolling restart can add one.
+    pub fn label(mut self, label: Name) -> Self {
+        self.host.label = Some(label);
+        self
+    }
 }
 
 /// # Consistency

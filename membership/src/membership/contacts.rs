@@ -95,11 +95,29 @@ impl Membership {
             && let Some(seed) = self.absent_seed()
         {
             self.contacts.rounds = 0;
-            let ranges = self.summarise_all();
-            self.outbox.push_back((Destination::Seed(seed), Outgoing::Stream(Message::Ranges { ranges })));
+            self.try_seed(seed);
         }
         let wait = self.rng.jitter(self.config.heal_period);
         self.timers.set(Timer::Heal, now + wait);
+    }
+
+    /// Contacts a seed out of turn: to join its cluster, or to compare the views with it.
+    #[doc(hidden)]
+    pub fn try_seed(&mut self, seed: SocketAddr) {
+        if self.me.stopped {
+            return;
+        }
+        if !self.joiner.joined {
+            return self.ask_seed(Destination::Seed(seed));
+        }
+        let ranges = self.summarise_all();
+        self.outbox.push_back((Destination::Seed(seed), Outgoing::Stream(Message::Ranges { ranges })));
+    }
+
+    /// Stops trying these lost members, because their addresses are known to lead to another cluster.
+    #[doc(hidden)]
+    pub fn forget_contacts(&mut self, is_obsolete: impl Fn(Peer) -> bool) {
+        self.contacts.lost.retain(|contact| !is_obsolete(*contact));
     }
 
     /// The next seed in turn, unless a present member has its address.

@@ -176,7 +176,7 @@ impl Membership {
         self.timers.set(Timer::Join, now + wait);
     }
 
-    fn ask_seed(&mut self, to: Destination) {
+    pub(super) fn ask_seed(&mut self, to: Destination) {
         let record = Blob(self.me.record.bytes().to_vec());
         self.outbox.push_back((to, Outgoing::Stream(Message::JoinRequest { record })));
     }

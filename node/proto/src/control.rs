@@ -15,6 +15,7 @@ use swimring_membership::{
 };
 
 use self::detectors::Announcement;
+use crate::affiliation::{Affiliated, Affiliation};
 use crate::ejection::{self, Ejection};
 use crate::eligibility::crash_loop::CrashLoop;
 use crate::eligibility::{Eligibility, Gate, Reason, Reasons};
@@ -25,6 +26,7 @@ use crate::peers::{Command, ConnId, DialId, Goodbye, Peers, PeersConfig, PeersEv
 use crate::reach::{Reach, ReachEvent, ReachMessage};
 use crate::work::Rivals;
 
+mod affiliating;
 mod detectors;
 mod ejecting;
 mod joining;
@@ -53,6 +55,8 @@ pub struct Control {
     me: NodeId,
     process_id: u64,
     fingerprint: [u8; 16],
+    /// `None`: the node admits every process that has its token.
+    affiliation: Option<Affiliation>,
     /// Members to connect to, and when to dial them.
     to_dial: Timers<Peer>,
     /// The version of the neighbour list for which connections were planned.
@@ -132,6 +136,7 @@ impl Control {
             me: me.id,
             process_id,
             fingerprint,
+            affiliation: None,
             to_dial: Timers::default(),
             neighbours_version: 0,
             next_unused_check: None,
@@ -232,6 +237,8 @@ impl Control {
             message.map(|message| self.on_majority_message(now, peer, message))
         } else if let Some(message) = ejection::Message::decode(bytes) {
             message.map(|message| self.ejection.handle_message(now, &self.membership, peer.id, message))
+        } else if let Some(message) = Affiliated::decode(bytes) {
+            message.map(|message| self.on_affiliated(conn, message))
         } else {
             self.membership.handle_message(now, peer, bytes)
         };
@@ -382,6 +389,7 @@ impl Control {
     fn process_events(&mut self, now: Instant) {
         // Without epochs, values rely on the ring too.
         self.membership.allow_leaseholders(self.majority.follows_epochs());
+        self.follow_affiliation();
         self.send_for_majority(now);
         self.send_for_ejection(now);
         while let Some(event) = self.membership.poll_event() {
@@ -393,6 +401,7 @@ impl Control {
                 self.majority.on_view_changed(now);
             }
             if matches!(event, Event::Joined) {
+                self.affiliate_on_joining();
                 self.on_neighbours(now);
                 self.begin_reach(now);
             }

@@ -14,6 +14,7 @@ use crate::report::DataCounts;
 mod applications;
 mod capacity;
 mod certificates;
+mod clusters;
 mod deaths;
 mod effects;
 mod impairments;
@@ -108,6 +109,7 @@ impl Survey {
         found.extend(self.gaps());
         found.extend(self.lost_writes());
         found.extend(self.logged_problems());
+        found.extend(self.other_clusters());
         found.extend(self.unknown_cas());
         found.extend(self.refused_members());
         found.extend(self.unfinished_replacement());
@@ -148,7 +150,7 @@ impl Survey {
             put_first(&mut found, cause, "correct the seeds first");
         }
         if let Some(cause) = self.refusing_seeds() {
-            put_first(&mut found, cause, "correct the token or the seeds first");
+            put_first(&mut found, cause, "correct the token, the label or the seeds first");
         }
         if let Some(cause) = self.outdated_token() {
             put_first(&mut found, cause, "replace the outdated token or certificate first");

@@ -7,6 +7,8 @@ use serde::{Deserialize, Serialize};
 use swimring_membership::codec::{self, Malformed};
 use swimring_membership::{Instant, Peer};
 
+use crate::affiliation::{Introduction, Objection};
+
 /// The first bytes of a hello, which expose a foreign protocol at once.
 const MAGIC: [u8; 4] = *b"swrg";
 /// The newest protocol version that this release speaks. From version 2 on, a node skips fields that it does not know at the end of
@@ -84,10 +86,36 @@ pub enum HelloReply {
     Refused(Refusal),
 }
 
+/// What follows a hello or its answer on a gossip connection, since 0.1.7.
+#[doc(hidden)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[expect(clippy::exhaustive_structs, reason = "only the packages of Swimring use it")]
+pub struct Appendix {
+    pub introduction: Introduction,
+    /// Explains a [`Refusal::Cluster`] although both ends have the same secret.
+    pub objection: Option<Objection>,
+}
+
+impl From<Introduction> for Appendix {
+    fn from(introduction: Introduction) -> Self {
+        Self { introduction, objection: None }
+    }
+}
+
 impl Hello {
     /// Appends the hello, preceded by its length.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        encode(self, out);
+        self.encode_with(&Appendix::default(), out);
+    }
+
+    #[doc(hidden)]
+    pub fn encode_with(&self, appendix: &Appendix, out: &mut Vec<u8>) {
+        encode(self, appendix, out);
+    }
+
+    #[doc(hidden)]
+    pub fn decode_with_appendix(bytes: &[u8]) -> Result<(Self, Appendix), Refusal> {
+        decode(bytes)
     }
 
     /// Decodes a hello without its length.
@@ -95,7 +123,7 @@ impl Hello {
     /// # Errors
     /// [`Refusal::Version`] if it is not a hello, or has no protocol version in common with this release.
     pub fn decode(bytes: &[u8]) -> Result<Self, Refusal> {
-        decode(bytes)
+        decode(bytes).map(|(body, _)| body)
     }
 
     /// The sender's clock.
@@ -107,7 +135,17 @@ impl Hello {
 impl HelloReply {
     /// Appends the answer, preceded by its length.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        encode(self, out);
+        self.encode_with(&Appendix::default(), out);
+    }
+
+    #[doc(hidden)]
+    pub fn encode_with(&self, appendix: &Appendix, out: &mut Vec<u8>) {
+        encode(self, appendix, out);
+    }
+
+    #[doc(hidden)]
+    pub fn decode_with_appendix(bytes: &[u8]) -> Result<(Self, Appendix), Refusal> {
+        decode(bytes)
     }
 
     /// Decodes an answer without its length.
@@ -115,36 +153,39 @@ impl HelloReply {
     /// # Errors
     /// [`Refusal::Version`] if it is not an answer, or has no protocol version in common with this release.
     pub fn decode(bytes: &[u8]) -> Result<Self, Refusal> {
-        decode(bytes)
+        decode(bytes).map(|(body, _)| body)
     }
 }
 
-/// Format: length (2 bytes, little endian), magic, the oldest and the newest protocol version of the sender, body. The two
-/// ends must have a version in common. The other end's versions are not kept.
+/// Format: length (2 bytes, little endian), magic, the oldest and the newest protocol version of the sender, body, and an
+/// [`Appendix`] unless it is empty. The two ends must have a version in common. The other end's versions are not kept.
 ///
-/// A later release may append fields to the body, up to [`HELLO_BYTES_MAX`] in all. Every release skips fields that it
+/// A later release may append fields to these, up to [`HELLO_BYTES_MAX`] in all. Every release skips fields that it
 /// does not know. Read such a field with [`codec::decode_appended`], because earlier releases do not send it. Nothing
 /// else in the body may change. A dialler must not send a new [`Class`]. Earlier releases read a new [`Refusal`] as a
 /// malformed answer.
-fn encode<T: Serialize>(body: &T, out: &mut Vec<u8>) {
+fn encode<T: Serialize>(body: &T, appendix: &Appendix, out: &mut Vec<u8>) {
     let start = out.len();
     out.extend_from_slice(&[0, 0]);
     out.extend_from_slice(&MAGIC);
     out.extend_from_slice(&[OLDEST, VERSION]);
     codec::encode(body, out);
+    if *appendix != Appendix::default() {
+        codec::encode(appendix, out);
+    }
     let length = out.len() - start - 2;
     assert!(length <= HELLO_BYTES_MAX, "a hello has a fixed shape");
     out[start..start + 2].copy_from_slice(&(length as u16).to_le_bytes());
 }
 
-fn decode<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Result<T, Refusal> {
+fn decode<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Result<(T, Appendix), Refusal> {
     let body = bytes.strip_prefix(&MAGIC).ok_or(Refusal::Version)?;
     let (&[oldest, newest], body) = body.split_first_chunk().ok_or(Refusal::Version)?;
     if oldest > VERSION || newest < OLDEST {
         return Err(Refusal::Version);
     }
-    let (body, _tail) = codec::decode_prefix(body).map_err(|_: Malformed| Refusal::Version)?;
-    Ok(body)
+    let (body, mut tail) = codec::decode_prefix(body).map_err(|_: Malformed| Refusal::Version)?;
+    Ok((body, codec::decode_appended(&mut tail)))
 }
 
 #[cfg(test)]

@@ -9,6 +9,8 @@
 //! This package is a part of [`swimring`](https://docs.rs/swimring). Only what that re-exports is stable.
 //! `DESIGN.md` in this package has the rules and their reasons.
 
+#[doc(hidden)]
+pub mod affiliation;
 pub mod arcs;
 pub mod backlog;
 pub mod breaker;

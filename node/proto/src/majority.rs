@@ -233,6 +233,18 @@ impl Majority {
         self.renew_agreement();
     }
 
+    /// Makes this a node without a past, because it has moved to another cluster.
+    pub(crate) fn forget_cluster(&mut self) {
+        self.state = Remembered { token: self.rng.next_u64(), is_newcomer: true, ..Remembered::default() };
+        self.is_unstored = true;
+        self.lease_until = Instant::ORIGIN;
+        self.heard.clear();
+        self.proposal = None;
+        self.outbox.clear();
+        self.precedence.has_values = false;
+        self.renew_agreement();
+    }
+
     pub(crate) fn is_newcomer(&self) -> bool {
         self.state.is_newcomer
     }

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use swimring_membership::Impairment;
 
+use crate::affiliation::Refused;
 use crate::majority::RefusedVoters;
 use crate::rebalancing::Rebalancing;
 use crate::report::Report;
@@ -39,6 +40,9 @@ pub struct MemberReport {
     /// The seeds that refuse it, so that it founds no cluster.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub refusing_seeds: Vec<String>,
+    /// The nodes of other clusters that it has lately refused, or that have refused it.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub other_clusters: Vec<Refused>,
     /// How many other members keep a copy of its values. `None`: it has no store, or runs 0.1.4 or earlier.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub copies: Option<u8>,

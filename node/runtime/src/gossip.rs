@@ -13,17 +13,18 @@ use std::time::Duration;
 use quinn::Connection;
 use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Delivery, Event, Instant, NodeId, Peer};
+use swimring_proto::affiliation::Past;
 use swimring_proto::control::{Control, ControlEvent};
 use swimring_proto::detours::Followed;
 use swimring_proto::ejection::Heartbeat;
 use swimring_proto::eligibility::Reason;
-use swimring_proto::hello::{Class, Hello, HelloReply, Refusal};
+use swimring_proto::hello::{Class, Hello};
 use swimring_proto::peers::{Command, ConnId, DialId, PeersEvent, Target};
 use swimring_proto::publishing::Publishing;
 use swimring_proto::view::{Rings, View};
 use swimring_proto::winding_down::Cordon;
 use swimring_ring::Placement;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::task::AbortHandle;
 use tokio::time::MissedTickBehavior;
 
@@ -32,7 +33,7 @@ pub(crate) use self::eligibility::{PublishedReason, lone_pause_max};
 pub use self::name_lost::NameLost;
 pub(crate) use self::news::address_list;
 pub(crate) use self::requests::ControlRequest;
-use self::tasks::{accept, dial_task, receive, send_stream};
+use self::tasks::{accept, dial_task, send_stream};
 use self::watchdog::Watchdog;
 use crate::keeper::KeeperSlot;
 use crate::liveness_lease::LivenessLease;
@@ -54,9 +55,11 @@ use crate::transport::relay::Relay;
 use crate::transport::system::{Clock, Socket, System};
 use crate::transport::tls::Tls;
 
+mod affiliation;
 mod detours;
 mod driver_runtime;
 mod eligibility;
+mod handshakes;
 mod name_lost;
 mod news;
 mod requests;
@@ -116,6 +119,9 @@ pub(crate) struct Gossip {
     /// Why this process has lost its name, once it has.
     pub(crate) name_lost: watch::Receiver<Option<NameLost>>,
     pub(crate) reason: PublishedReason,
+    pub(crate) past: watch::Receiver<Past>,
+    /// Notified when the seeds have to be looked up again.
+    pub(crate) lookup_wanted: Arc<Notify>,
     /// When a dial has last failed because of a CA.
     pub(crate) met_other_ca_at: Arc<Lock<Option<Instant>>>,
     /// For the writes to the state directory.
@@ -169,6 +175,7 @@ pub(crate) fn start(start: GossipStart) -> io::Result<(Gossip, ToDial)> {
     let (inbox, inputs) = mpsc::channel(INBOX);
     let lease = Arc::new(LivenessLease::default());
     let (lose_name, name_lost) = watch::channel(None);
+    let (publish_past, past) = watch::channel(start.control.past());
     let behind = Arc::clone(&published.behind);
     let (dial_for_calls, to_dial) = mpsc::channel(DIAL_REQUESTS_MAX);
     let losses = Arc::new(Losses::default());
@@ -178,6 +185,8 @@ pub(crate) fn start(start: GossipStart) -> io::Result<(Gossip, ToDial)> {
         lease: Arc::clone(&lease),
         losses: Arc::clone(&losses),
         name_lost,
+        past,
+        lookup_wanted: Arc::default(),
         reason: Arc::new(Lock::new(start.control.eligibility().reason())),
         met_other_ca_at: Arc::default(),
         write_timer: Arc::clone(start.state.write_timer()),
@@ -217,6 +226,8 @@ pub(crate) fn start(start: GossipStart) -> io::Result<(Gossip, ToDial)> {
         is_view_outdated: false,
         unpublished_events: Vec::new(),
         lose_name,
+        publish_past,
+        lookup_wanted: Arc::clone(&gossip.lookup_wanted),
         reason: Arc::clone(&gossip.reason),
         keeper: Arc::clone(&gossip.published.keeper),
         met_other_ca_at: Arc::clone(&gossip.met_other_ca_at),
@@ -268,6 +279,8 @@ struct Driver {
     /// Events for the application, to be sent once the view contains them.
     unpublished_events: Vec<Event>,
     lose_name: watch::Sender<Option<NameLost>>,
+    publish_past: watch::Sender<Past>,
+    lookup_wanted: Arc<Notify>,
     reason: PublishedReason,
     keeper: KeeperSlot,
     /// When a dial has last failed because of a CA.
@@ -383,17 +396,7 @@ impl Driver {
             }
             Input::Accepted(established, node, permit) => self.on_accepted(*established, node, permit),
             Input::Dialled(dial, established) => self.on_dialled(dial, *established),
-            Input::DialFailed(dial, problem) => {
-                self.dials.remove(&dial);
-                if problem.is_about_a_ca() {
-                    *self.met_other_ca_at.lock() = Some(now);
-                }
-                if problem.is_other_cluster() {
-                    self.control.handle_dial_refused(now, dial, problem.explain());
-                } else {
-                    self.control.handle_dial_failed(now, dial, problem.explain());
-                }
-            }
+            Input::DialFailed(dial, problem) => self.on_dial_failed(dial, *problem),
             Input::Oneself(dial) => {
                 self.dials.remove(&dial);
                 self.control.handle_oneself(now, dial);
@@ -425,57 +428,6 @@ impl Driver {
         true
     }
 
-    fn on_accepted(&mut self, mut established: Established, node: NodeId, permit: HandshakePermit) {
-        let now = self.clock.now();
-        if let Err(refusal) = self.control.judge(now, &established.hello, node, None) {
-            metrics::hello_refused(Class::Gossip, refusal);
-            let address = established.connection.remote_address();
-            if refusal != Refusal::Oneself && self.port.should_log(address, &refusal) {
-                log_event!(self.log, WARN, event = "handshake_refused", %address, %refusal, "refused a connection");
-            }
-            spawn(async move {
-                let _permit = permit;
-                established.answer(&HelloReply::Refused(refusal)).await;
-            });
-            return;
-        }
-        let hello = established.hello;
-        let id = established.id;
-        let welcome = HelloReply::Welcome(self.control.hello(now));
-        self.adopt(established, Some(welcome));
-        self.control.handle_accepted(now, id, &hello);
-    }
-
-    fn on_dialled(&mut self, dial: DialId, established: Established) {
-        let now = self.clock.now();
-        self.dials.remove(&dial);
-        let certified = crate::transport::tls::certified(&established.connection);
-        let judge = |node| self.control.judge(now, &established.hello, node, Some(dial));
-        let judged = certified.ok_or(Refusal::Identity).and_then(judge);
-        match judged {
-            Ok(()) => {
-                let hello = established.hello;
-                let id = established.id;
-                self.adopt(established, None);
-                self.control.handle_dialled(now, dial, id, &hello);
-            }
-            Err(Refusal::Oneself) => self.control.handle_oneself(now, dial),
-            Err(refusal) => {
-                metrics::dial_refused(Class::Gossip, refusal);
-                self.control.handle_dial_failed(now, dial, refusal.to_string());
-            }
-        }
-    }
-
-    fn adopt(&mut self, established: Established, answer: Option<HelloReply>) {
-        let id = established.id;
-        let connection = established.connection.clone();
-        let accepted_by = established.accepted_by;
-        let task = spawn(receive(established, answer, self.inbox.clone())).abort_handle();
-        self.conns.insert(id, Conn { connection: connection.clone(), task, streams: 0, waiting: VecDeque::new() });
-        self.port.recheck_certificate(&connection, accepted_by);
-    }
-
     /// Handles due timeouts, carries out everything that the control plane wants, and publishes what has changed.
     fn settle(&mut self) {
         // The thread may have been paused before it woke up. That is detected here first, and the lease below is
@@ -483,6 +435,7 @@ impl Driver {
         let now = self.clock.now();
         self.follow_stored_votes(now);
         self.control.handle_timeout(now);
+        self.follow_affiliation();
         self.follow_majority(now);
         self.follow_ejection();
         self.publish_reason(now);
@@ -545,7 +498,8 @@ impl Driver {
                 let inbox = self.inbox.clone();
                 let replaces_connection = self.control.peers().replaces_connection(dial);
                 let hello = Hello { replaces_connection, ..self.control.hello(self.clock.now()) };
-                let task = spawn(dial_task(port, inbox, dial, address, expect, hello));
+                let appendix = self.control.introduction(address).into();
+                let task = spawn(dial_task(port, inbox, dial, address, expect, hello, appendix));
                 self.dials.insert(dial, task.abort_handle());
             }
             Command::Abort { dial } => {

@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use swimring_membership::{BaseLease, Instant, NodeId, Peer};
+use swimring_proto::affiliation::Memory;
 use swimring_proto::control::Control;
 use swimring_proto::jobs;
 use swimring_proto::majority::Remembered;
@@ -52,6 +53,9 @@ struct Stored {
     /// How many of the first contacts were members at the end. `None`: 0.1.1 or earlier wrote this.
     #[serde(default)]
     members: Option<usize>,
+    /// `None`: 0.1.6 or earlier wrote this.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    cluster: Option<Memory>,
     /// The secret from which the keys of the ports are derived. It stays the same when the certificate is renewed.
     #[serde(default)]
     ports: Secret,
@@ -109,6 +113,9 @@ impl State {
         };
         if matches!(found, Found::Unusable(_)) {
             directory.rename(FILE, "state.json.unusable")?;
+        }
+        if found != Found::Kept {
+            stored.cluster = Some(Memory::default());
         }
         stored.id = id.to_string();
         if stored.ports.0 == [0; 32] {
@@ -192,6 +199,22 @@ impl State {
         if let Some(votes) = self.stored.votes.clone() {
             control.command_majority(now, |majority| majority.remember(now, votes));
         }
+    }
+
+    /// What the last process knew of its cluster. `None`: its release had no identities.
+    pub(crate) fn cluster(&self) -> Option<Memory> {
+        self.stored.cluster.clone()
+    }
+
+    pub(crate) fn store_cluster(&mut self, memory: Memory) {
+        self.stored.cluster = Some(memory);
+        self.submit(true);
+    }
+
+    /// Does what a release without identities does when it writes the file.
+    pub(crate) fn forget_cluster(&mut self) {
+        self.stored.cluster = None;
+        self.submit(true);
     }
 
     pub(crate) fn store_lease(&mut self, base: BaseLease) {

@@ -3,6 +3,7 @@
 use swimring_membership::{Formats, Instant, Member, Membership, NodeId, Peer, Phase, Profile, State};
 
 use super::Control;
+use crate::affiliation::Past;
 use crate::epochs::{Owner, StoreStatus, fit_into_list};
 use crate::leases;
 use crate::majority::{Electorate, Majority, Message};
@@ -155,15 +156,23 @@ impl Control {
 
     pub(super) fn on_majority_message(&mut self, now: Instant, from: Peer, message: Message) {
         // A suspect gets no new lease, so its last one is over before its work moves.
-        if self.membership.member(from.id).is_some_and(|member| member.state == State::Alive) {
+        let is_alive = self.membership.member(from.id).is_some_and(|member| member.state == State::Alive);
+        if is_alive && self.may_share_votes() {
             self.majority.handle_message(now, &self.membership, from.id, message);
         }
     }
 
     pub(super) fn send_for_majority(&mut self, now: Instant) {
         while let Some((node, message)) = self.majority.poll_transmit() {
-            self.send_repeated(now, node, message.encode());
+            if self.may_share_votes() {
+                self.send_repeated(now, node, message.encode());
+            }
         }
+    }
+
+    /// The voters that a node remembers may be those of another cluster.
+    fn may_share_votes(&self) -> bool {
+        self.past() != Past::InDoubt
     }
 }
 

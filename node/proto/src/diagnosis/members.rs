@@ -36,7 +36,7 @@ impl Survey {
         let seeds = names(&refused().next()?.1.refusing_seeds);
         let members = Vec::from_iter(refused().map(|(name, _)| name));
         let text = format!("{} cannot join, and will begin no second cluster: refused by {seeds}", names(&members));
-        let advice = "keep the running nodes. Give the new ones the same token or CA and ring settings, and check the clocks. If such \
+        let advice = "keep the running nodes. Give the new ones the same token or CA, label and ring settings, and check the clocks. If such \
                       an address now belongs to another cluster, remove it from the seeds";
         Some(problem(Severity::Error, kinds::SEED_REFUSES, &members, text, advice))
     }

@@ -74,7 +74,7 @@ reasons! {
         effect: Effect::Explains,
         forwards_calls: false,
         text: "no seed has let this node in yet: a seed is in another cluster, or a certificate was refused; give all \
-               nodes the same token or CA and the same ring settings, and check their clocks, or remove that seed",
+               nodes the same token or CA, label and ring settings, and check their clocks, or remove that seed",
         diagnosis: Diagnosis::Elsewhere,
     }
     SeedEmpty {

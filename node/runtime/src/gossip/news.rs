@@ -115,7 +115,7 @@ impl Driver {
                 ERROR,
                 event = "seed_refuses",
                 seeds,
-                "these seeds refuse this node, and it begins no second cluster beside them: give it their token or CA and ring \
+                "these seeds refuse this node, and it begins no second cluster beside them: give it their token or CA, label and ring \
                  settings, or remove them from its seeds if they belong to another cluster"
             );
         }

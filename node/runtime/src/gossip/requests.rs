@@ -5,6 +5,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use quinn::Connection;
 use swimring_membership::{Incarnation, Instant, InvalidProfile, NodeId, Peer, Profile, StopStage, WorkOffer};
+use swimring_proto::affiliation::{Lookup, Refused};
 use swimring_proto::eligibility::Reason;
 use tokio::sync::oneshot;
 
@@ -19,7 +20,10 @@ pub(crate) enum ControlRequest {
     Merge(NodeId, Vec<u8>, oneshot::Sender<()>),
     /// Answered once everything that is known now is in the published view.
     Publish(oneshot::Sender<()>),
+    /// The addresses to join through: those of the seeds, or else remembered ones.
     Seeds(Vec<SocketAddr>),
+    /// What the configured seeds stand for.
+    LookedUp(Box<Lookup>),
     /// The seeds may leave out members that are down, so one silent seed may stand for a whole cluster.
     SeedsAreListed,
     /// Publish how far the shutdown is. Answered once the published view says so.
@@ -44,6 +48,8 @@ pub(crate) enum ControlRequest {
     Unreached(oneshot::Sender<Vec<Peer>>),
     /// Return the seeds that keep this node from founding a cluster.
     RefusingSeeds(oneshot::Sender<Vec<SocketAddr>>),
+    /// Return the recent refusals between this node and other clusters.
+    OtherClusters(oneshot::Sender<Vec<Refused>>),
     /// Return the gossip connections.
     Connections(oneshot::Sender<Vec<Connection>>),
     Profile(Box<dyn FnOnce(&mut Profile) + Send>, oneshot::Sender<ProfileChanged>),
@@ -89,6 +95,8 @@ impl Driver {
                 self.control.command(now, |membership| membership.join(now, &seeds));
                 self.seeds = seeds;
             }
+            ControlRequest::LookedUp(lookup) => self.control.handle_lookup(now, *lookup),
+            ControlRequest::OtherClusters(reply) => _ = reply.send(self.control.refusals(now)),
             ControlRequest::SeedsAreListed => self.control.note_listed_seeds(now),
             ControlRequest::Stop(stage, done) => {
                 self.control.advance_stop(now, stage);
@@ -107,7 +115,11 @@ impl Driver {
             ControlRequest::ResetMajority(reply) => _ = reply.send(self.reset_majority(now)),
             ControlRequest::ConfirmMajority => self.control.command_majority(now, |majority| majority.renew_soon(now)),
             ControlRequest::TasksEnded(incarnation) => self.control.handle_tasks_ended(now, incarnation),
-            ControlRequest::IsJoined(reply) => _ = reply.send(self.control.membership().is_joined()),
+            ControlRequest::IsJoined(reply) => {
+                // The caller may ask next whether the node has moved.
+                self.follow_past();
+                _ = reply.send(self.control.membership().is_joined());
+            }
             ControlRequest::Connections(done) => {
                 let _ = done.send(self.conns.values().map(|conn| conn.connection.clone()).collect());
             }

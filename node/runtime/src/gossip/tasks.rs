@@ -8,7 +8,7 @@ use quinn::Connection;
 use swimring_membership::NodeId;
 use swimring_membership::codec::BODY_BYTES_MAX;
 use swimring_membership::wire::ENVELOPE_BYTES;
-use swimring_proto::hello::{Class, Hello, HelloReply, Refusal};
+use swimring_proto::hello::{Appendix, Class, Hello, HelloReply, Refusal};
 use swimring_proto::peers::{ConnId, DialId};
 use tokio::sync::mpsc;
 
@@ -62,8 +62,9 @@ pub(super) async fn dial_task(
     address: SocketAddr,
     expect: Option<NodeId>,
     hello: Hello,
+    appendix: Appendix,
 ) {
-    let input = match port.dial(address, expect, hello).await {
+    let input = match port.dial(address, expect, hello, &appendix).await {
         Ok(established) => Input::Dialled(dial, Box::new(established)),
         Err(DialError::Refused(Refusal::Oneself)) => Input::Oneself(dial),
         Err(problem) => {
@@ -74,10 +75,16 @@ pub(super) async fn dial_task(
     tell(&inbox, input).await;
 }
 
+/// The answer to a hello that was accepted.
+pub(super) struct Welcome {
+    pub(super) hello: Hello,
+    pub(super) appendix: Appendix,
+}
+
 /// Receives messages on a connection until it ends.
-pub(super) async fn receive(mut established: Established, answer: Option<HelloReply>, inbox: mpsc::WeakSender<Input>) {
-    if let Some(answer) = answer {
-        established.answer(&answer).await;
+pub(super) async fn receive(mut established: Established, welcome: Option<Welcome>, inbox: mpsc::WeakSender<Input>) {
+    if let Some(Welcome { hello, appendix }) = welcome {
+        established.answer(&HelloReply::Welcome(hello), &appendix).await;
     }
     let id = established.id;
     let connection = established.connection.clone();

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use swimring_membership::Name;
+use swimring_proto::affiliation::Lookup;
 use tokio::time::Instant;
 
 use super::{Host, HostSettings, StartError};
@@ -93,8 +94,11 @@ pub(super) async fn follow_registry(node: Host, entry: Entry) {
     loop {
         let is_seed =
             |other: &SocketAddr| *other != node.gossip_address() && (is_joined || entry.earlier.contains(other));
-        let seeds: Vec<SocketAddr> =
-            entry.registry.running().iter().map(|other| other.gossip).filter(is_seed).collect();
+        let began = Some(node.clock().now());
+        let running: Vec<SocketAddr> = entry.registry.running().iter().map(|other| other.gossip).collect();
+        let seeds: Vec<SocketAddr> = running.iter().copied().filter(is_seed).collect();
+        let lookup = Lookup { began, addresses: running.into_iter().collect(), ..Lookup::default() };
+        node.ask(ControlRequest::LookedUp(Box::new(lookup))).await;
         if last_seeds.as_ref() != Some(&seeds) {
             last_seeds = Some(seeds.clone());
             node.ask(ControlRequest::Seeds(seeds)).await;

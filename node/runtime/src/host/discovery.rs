@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use swimring_membership::Phase;
 use swimring_membership::ordered::sort;
+use swimring_proto::affiliation::Past;
 use swimring_proto::eligibility::Reason;
 use swimring_proto::view::View;
 
@@ -18,6 +19,15 @@ use crate::transport::families::seeds_to_ask;
 const FOUND_WITHIN: Duration = Duration::from_secs(20);
 /// How often seeds are discovered, and their host names resolved.
 const RESOLVE_EVERY: Duration = Duration::from_secs(10);
+
+impl Host {
+    /// Whether new seeds have led this node to another cluster, so that what it has stored does not belong here. If its
+    /// seeds are new, this waits until it has joined.
+    pub async fn has_moved(&self) -> bool {
+        let mut past = self.0.gossip.past.clone();
+        past.wait_for(|past| *past != Past::InDoubt).await.is_ok_and(|past| *past == Past::Abandoned)
+    }
+}
 
 /// Lets a node without seeds look for the members of its last cluster first. If it began a cluster of its own at once, it would report
 /// values as missing that those members have.
@@ -47,17 +57,21 @@ pub(super) async fn await_other_node(node: Host, mut remembered: Vec<SocketAddr>
     node.ask(ControlRequest::Seeds(remembered)).await;
 }
 
-/// Looks up the seeds every 10 s for as long as the node runs, because the answers change.
+/// Looks up the seeds every 10 s for as long as the node runs, because the answers change. Also does so when a stranger
+/// has answered at one.
 pub(super) async fn discover(node: Host, mut seeds: Seeds, remembered: Vec<SocketAddr>) {
     if !seeds.is_configured() {
         return find_members(node, remembered).await;
     }
     let mut last = Vec::new();
     loop {
+        let began = node.clock().now();
         seeds.begin_round();
         let mut is_over = false;
         while !is_over {
             is_over = seeds.advance_round().await;
+            let lookup = seeds.lookup(is_over.then_some(began), node.gossip_address());
+            node.ask(ControlRequest::LookedUp(Box::new(lookup))).await;
             let mut found = seeds_to_ask(seeds.local(), node.gossip_address(), seeds.addresses());
             let has_other_node = found.iter().any(|seed| *seed != node.gossip_address());
             let is_lookup_stuck = !is_over || seeds.failure().is_some();
@@ -79,6 +93,7 @@ pub(super) async fn discover(node: Host, mut seeds: Seeds, remembered: Vec<Socke
         tokio::select! {
             biased;
             () = tokio::time::sleep(RESOLVE_EVERY) => {}
+            () = node.0.gossip.lookup_wanted.notified() => {}
             () = node.0.gossip.inbox.closed() => return,
         }
     }

@@ -4,6 +4,7 @@ use std::sync::{Arc, OnceLock, PoisonError, RwLock, Weak};
 
 use bytes::Bytes;
 use swimring_membership::{Founding, NodeId, codec};
+use swimring_proto::affiliation::Refused;
 use swimring_proto::eligibility::Reason;
 use swimring_proto::footprint::Footprint;
 use swimring_proto::member_report::{Load, MemberReport, Memory};
@@ -142,6 +143,7 @@ impl Host {
         }
         self.0.reporters.add_to(question, &mut report);
         let replies = self.ask_members(survey::ask_first(&view, question, self.0.probe_period)).await;
+        let other_clusters = self.other_clusters().await;
         let reason = self.calls().why_not_ready();
         let mut own = MemberReport {
             release: Some(RELEASE.into()),
@@ -157,6 +159,7 @@ impl Host {
             load: Some(self.load(&view)),
             requests: self.0.calls.requests.report(self.clock().now()),
             waits: self.0.calls.waits(),
+            other_clusters,
             entry_parts,
             basics: Some(report),
             ..MemberReport::default()
@@ -188,6 +191,13 @@ impl Host {
         let (reply, seeds) = oneshot::channel();
         self.ask(ControlRequest::RefusingSeeds(reply)).await;
         seeds.await.unwrap_or_default().iter().map(ToString::to_string).collect()
+    }
+
+    /// Empty if the node has ended.
+    async fn other_clusters(&self) -> Vec<Refused> {
+        let (reply, refusals) = oneshot::channel();
+        self.ask(ControlRequest::OtherClusters(reply)).await;
+        refusals.await.unwrap_or_default()
     }
 
     fn load(&self, view: &View) -> Load {

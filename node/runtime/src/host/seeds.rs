@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use swimring_membership::Instant;
 use swimring_membership::ordered::{OrderedMap, OrderedSet};
+use swimring_proto::affiliation::Lookup;
 use tokio::task::JoinSet;
 
 use super::is_seed;
@@ -42,11 +44,11 @@ pub(super) struct Seeds {
     /// The error of each lookup that has failed last time, to log it only once.
     failures: OrderedMap<String, String>,
     has_logged_limit: bool,
-    lookups: JoinSet<Lookup>,
+    lookups: JoinSet<Answer>,
     log: EventLog,
 }
 
-enum Lookup {
+enum Answer {
     Discovered(Result<Vec<String>, String>),
     Resolved { seed: String, addresses: io::Result<Vec<SocketAddr>> },
 }
@@ -97,6 +99,21 @@ impl Seeds {
         seeds.filter_map(|seed| self.addresses.get(seed)).flatten().copied().collect()
     }
 
+    /// What the seeds stand for, for a node with the gossip address `own`. `began`: when the round began, if it is over.
+    pub(super) fn lookup(&self, began: Option<Instant>, own: SocketAddr) -> Lookup {
+        let addresses_of = |seed: &String| self.addresses.get(seed).into_iter().flatten().copied();
+        let is_own = |seed: &&String| addresses_of(seed).eq([own]);
+        let has_failed = |seed: &str| self.failures.contains_key(seed);
+        let unlisted = self.discovered.iter().filter(|_| has_failed(DISCOVERY));
+        Lookup {
+            began,
+            names: self.fixed.iter().chain(&self.discovered).filter(|seed| !is_own(seed)).cloned().collect(),
+            addresses: self.addresses().into_iter().collect(),
+            outdated: self.failures.keys().chain(unlisted).flat_map(addresses_of).collect(),
+            own: Some(own),
+        }
+    }
+
     /// A seed that is neither `localhost` nor a loopback address, so that other machines may use it too.
     pub(super) fn first_not_written_as_local(&self) -> Option<&String> {
         let is_local = |seed: &str| {
@@ -117,7 +134,7 @@ impl Seeds {
             self.resolve(seed);
         }
         if let Some(discover) = self.discover.clone() {
-            self.lookups.spawn(async move { Lookup::Discovered(ask(discover).await) });
+            self.lookups.spawn(async move { Answer::Discovered(ask(discover).await) });
         }
     }
 
@@ -125,8 +142,8 @@ impl Seeds {
     pub(super) async fn advance_round(&mut self) -> bool {
         loop {
             match tokio::time::timeout(LOOKUP_PATIENCE, self.lookups.join_next()).await {
-                Ok(Some(Ok(Lookup::Discovered(answer)))) => self.on_discovered(answer),
-                Ok(Some(Ok(Lookup::Resolved { seed, addresses }))) => self.on_resolved(seed, addresses),
+                Ok(Some(Ok(Answer::Discovered(answer)))) => self.on_discovered(answer),
+                Ok(Some(Ok(Answer::Resolved { seed, addresses }))) => self.on_resolved(seed, addresses),
                 // The runtime shuts down.
                 Ok(Some(Err(_))) => {}
                 Ok(None) => return true,
@@ -137,7 +154,7 @@ impl Seeds {
 
     fn resolve(&mut self, seed: String) {
         let resolving = self.system.resolve(&seed);
-        self.lookups.spawn(async move { Lookup::Resolved { seed, addresses: resolving.await } });
+        self.lookups.spawn(async move { Answer::Resolved { seed, addresses: resolving.await } });
     }
 
     fn on_resolved(&mut self, seed: String, addresses: io::Result<Vec<SocketAddr>>) {

@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use swimring_forwarder::{Admission, Limits};
 use swimring_membership::ordered::OrderedMap;
-use swimring_membership::{Config, Name, NodeId, Preset, Profile, Rng, Settings, Start};
+use swimring_membership::{Config, Formats, Name, NodeId, Preset, Profile, Rng, Settings, Start};
+use swimring_proto::affiliation::{self, ClusterId};
 use swimring_proto::control::Control;
 use swimring_proto::epochs::FoundValues;
 use swimring_proto::hello::Class;
@@ -59,6 +60,7 @@ pub struct HostSettings {
     pub discover: Option<Discover>,
     /// Whether the options have set the seeds to nothing, although they expect other members.
     pub has_empty_seed: bool,
+    pub label: Option<Name>,
     pub zone: Option<String>,
     pub weight: u16,
     pub services_only: bool,
@@ -84,7 +86,7 @@ pub struct HostSettings {
     pub expected: usize,
     pub fence_above: u64,
     /// Only for simulated upgrades: the node hides all other formats.
-    pub released_formats: Option<swimring_membership::Formats>,
+    pub released_formats: Option<Formats>,
 }
 
 /// A node that has its identity, its sockets and its state directory, and does not run yet.
@@ -126,6 +128,7 @@ impl HostSettings {
             seeds: Vec::new(),
             discover: None,
             has_empty_seed: false,
+            label: None,
             zone: None,
             weight: 1,
             services_only: false,
@@ -331,7 +334,7 @@ impl Prepared {
         let (work, work_inputs) = Work::new(self.settings.command_readers.clone());
         self.add_service(swimring_proto::work::SERVICE, work.service());
         self.add_service(report::LOAD_SERVICE, report::load_service(answering.clone()));
-        work.jobs.merge(self.state.jobs());
+        let job_records = self.state.jobs();
         self.add_service(work::jobs::SERVICE, work.jobs.service(Clock::new(Arc::clone(self.system()))));
         let local = self.gossip_socket.local_addr();
         let remembered = self.state.members();
@@ -344,7 +347,7 @@ impl Prepared {
         answering.set(Arc::downgrade(&host.0)).expect("it is set once");
 
         let started = before_joining(host.clone());
-        work.jobs.start(&host);
+        work.jobs.start(&host, job_records);
         host.calls().spawn(work::Driver::new(host.clone(), work).run(work_inputs));
         if has_key_tasks {
             host.calls().spawn(host.clone().report_ended_tasks());
@@ -371,7 +374,7 @@ impl Prepared {
             tls,
             config,
             profile,
-            state,
+            mut state,
             state_directory,
             seeds,
             entry: _,
@@ -399,6 +402,19 @@ impl Prepared {
             control.command(clock.now(), |membership| membership.limit_formats(clock.now(), formats));
         }
         state.remind(clock.now(), &mut control);
+        if control.membership().record().formats().contains(Formats::CLUSTER_IDS) {
+            let start = affiliation::Start {
+                memory: state.cluster(),
+                had_members: state.has_members(),
+                label: settings.label,
+                fixed_seeds: settings.seeds,
+                discovers_seeds: settings.discover.is_some(),
+                own_founding: ClusterId::new(clock.time_of_day(), process_id),
+            };
+            control.affiliate(clock.now(), start);
+        } else {
+            state.forget_cluster();
+        }
         control.command(clock.now(), |membership| {
             membership.remember_fence(settings.fence_above);
             membership.begin_fences_at(fence_at(clock.time_of_day()), !state.members().is_empty());

@@ -77,6 +77,7 @@ impl NodeOptions {
             listen_calls: self.listen_calls,
             seeds: self.seed.concat(),
             has_empty_seed: self.has_empty_seed(),
+            label: self.label.clone(),
             zone: self.zone.clone(),
             weight: self.weight,
             ends_linearizability: self.end_linearizability,

@@ -108,6 +108,9 @@ table! {
     seed: Vec<Vec<String>> = list(seeds) { value: "HOST:PORT", form: Repeated, scope: AllNodes }
     /// File with further seeds, one in each line; read again every 10 s
     seed_file: Option<PathBuf> = optional(seed_file::path) { value: "FILE", kind: Path, scope: AllNodes }
+    /// Name of this cluster, such as `production`. Nodes with different labels refuse each other, even if they have the
+    /// same token and their seeds lead to each other. By default, the node has none, and accepts any
+    label: Option<Name> = optional(str::parse) { value: "LABEL", scope: AllNodes }
     /// Timing of failure detection: `lan` for one data centre, `wan` for several regions, `local` for one machine
     preset: Preset = choice(&[Preset::Lan, Preset::Wan, Preset::Local])
         { value: "PRESET", default: "lan", choices: ["lan", "wan", "local"], scope: AllNodes }

@@ -63,6 +63,9 @@ pub(crate) const fn class_name(class: Class) -> &'static str {
     }
 }
 
+/// The reason of a refusal between two clusters that have the same secret.
+pub(crate) const OTHER_CLUSTER: &str = "other_cluster";
+
 pub(crate) const fn refusal_name(refusal: Refusal) -> &'static str {
     match refusal {
         Refusal::Cluster => "cluster",

@@ -11,7 +11,8 @@ use std::time::Duration;
 
 use quinn::{Connection, Endpoint, EndpointConfig, RecvStream, Runtime, SendStream, VarInt};
 use swimring_membership::{Instant, NodeId};
-use swimring_proto::hello::{Class, HELLO_BYTES_MAX, Hello, HelloReply, Refusal};
+use swimring_proto::affiliation::Introduction;
+use swimring_proto::hello::{Appendix, Class, HELLO_BYTES_MAX, Hello, HelloReply, Refusal};
 use swimring_proto::peers::{ConnId, Goodbye};
 
 pub(crate) use self::backlog::Backlog;
@@ -59,6 +60,8 @@ pub(crate) struct Established {
     pub(crate) recv: RecvStream,
     /// The hello of the other end.
     pub(crate) hello: Hello,
+    /// What the other end has said of its cluster.
+    pub(crate) introduction: Introduction,
     /// When this end sent its hello, if it dialled.
     pub(crate) asked: Option<Instant>,
     /// The version of this node's identity that accepted the peer's certificate.
@@ -209,6 +212,7 @@ impl Port {
         address: SocketAddr,
         expect: Option<NodeId>,
         hello: Hello,
+        appendix: &Appendix,
     ) -> Result<Established, DialError> {
         let accepted_by = self.tls.version();
         let to = Destination { address, config: self.tls.client(self.class, address.ip(), expect) };
@@ -218,7 +222,7 @@ impl Port {
         }
         let connection = self.fresh_ports.connect(&endpoint, &to).await?;
         drop(endpoint);
-        let result = self.say_hello(connection, address, hello, accepted_by).await;
+        let result = self.say_hello(connection, address, hello, appendix, accepted_by).await;
         let is_oneself = matches!(result, Err(DialError::Refused(Refusal::Oneself)));
         // A load balancer may send another flow to another node.
         if is_oneself
@@ -226,7 +230,7 @@ impl Port {
             && let Ok(Some(fresh)) =
                 tokio::time::timeout(OTHER_BACKEND_TIMEOUT, self.fresh_ports.connect_from_fresh(&to)).await
         {
-            return self.say_hello(fresh, address, hello, accepted_by).await;
+            return self.say_hello(fresh, address, hello, appendix, accepted_by).await;
         }
         result
     }
@@ -236,28 +240,33 @@ impl Port {
         connection: Connection,
         address: SocketAddr,
         hello: Hello,
+        appendix: &Appendix,
         accepted_by: u64,
     ) -> Result<Established, DialError> {
         let (mut send, mut recv) = connection.open_bi().await?;
         let asked = self.clock.now();
         let mut bytes = Vec::new();
-        Hello { clock: asked.as_nanos(), ..DIALLER.prove(&connection, hello) }.encode(&mut bytes);
+        Hello { clock: asked.as_nanos(), ..DIALLER.prove(&connection, hello) }.encode_with(appendix, &mut bytes);
         let lost = |_| DialError::Connection(connection.close_reason().unwrap_or(quinn::ConnectionError::TimedOut));
         send.write_all(&bytes).await.map_err(lost)?;
         let answer = read_block(&mut recv).await;
         let Some(answer) = answer else {
             return Err(connection.close_reason().map_or(DialError::Malformed, DialError::Connection));
         };
-        match HelloReply::decode(&answer) {
-            Ok(HelloReply::Welcome(hello)) => {
+        match HelloReply::decode_with_appendix(&answer) {
+            Ok((HelloReply::Welcome(hello), Appendix { introduction, .. })) => {
                 let hello = ACCEPTER.check(&connection, hello, &self.fingerprint);
                 let id = next_conn();
                 let keep_alive = self.keep_alive.clone();
                 // The dialled address may be that of a load balancer.
                 keep_alive.start(&connection, &hello, is_translated(address, hello.peer.address));
-                Ok(Established { id, connection, send, recv, hello, asked: Some(asked), accepted_by, keep_alive })
+                let asked = Some(asked);
+                Ok(Established { id, connection, send, recv, hello, introduction, asked, accepted_by, keep_alive })
             }
-            Ok(HelloReply::Refused(refusal)) => Err(DialError::Refused(refusal)),
+            Ok((HelloReply::Refused(_), Appendix { objection: Some(objection), .. })) => {
+                Err(DialError::Objected(objection))
+            }
+            Ok((HelloReply::Refused(refusal), _)) => Err(DialError::Refused(refusal)),
             Err(_) => Err(DialError::Malformed),
         }
     }
@@ -318,24 +327,28 @@ impl Port {
             Ok(None) => return Err(close_malformed(&connection, DialError::Malformed)),
             Err(_) => return Err(close_malformed(&connection, DialError::Silent)),
         };
-        let hello = match Hello::decode(&block) {
-            Ok(hello) => DIALLER.check(&connection, hello, &self.fingerprint),
-            Err(refusal) => {
-                let id = ConnId(0);
-                let hello = PLACEHOLDER_HELLO;
-                let keep_alive = self.keep_alive.clone();
-                let mut refused =
-                    Established { id, connection, send, recv, hello, asked: None, accepted_by, keep_alive };
-                refused.answer(&HelloReply::Refused(refusal)).await;
-                return Err(DialError::Refused(refusal));
-            }
+        let decoded = Hello::decode_with_appendix(&block);
+        let (hello, Appendix { introduction, .. }) =
+            decoded.clone().unwrap_or((PLACEHOLDER_HELLO, Appendix::default()));
+        let mut established = Established {
+            id: next_conn(),
+            hello: DIALLER.check(&connection, hello, &self.fingerprint),
+            introduction,
+            connection,
+            send,
+            recv,
+            asked: None,
+            accepted_by,
+            keep_alive: self.keep_alive.clone(),
         };
-        let Some(node) = certified(&connection) else {
-            return Err(close_malformed(&connection, DialError::Malformed));
+        if let Err(refusal) = decoded {
+            established.answer(&HelloReply::Refused(refusal), &Appendix::default()).await;
+            return Err(DialError::Refused(refusal));
+        }
+        let Some(node) = certified(&established.connection) else {
+            return Err(close_malformed(&established.connection, DialError::Malformed));
         };
-        let id = next_conn();
-        let keep_alive = self.keep_alive.clone();
-        Ok((Established { id, connection, send, recv, hello, asked: None, accepted_by, keep_alive }, node))
+        Ok((established, node))
     }
 
     /// Closes a connection if an earlier identity has accepted the peer's certificate, but the current one does not.
@@ -457,7 +470,7 @@ impl Established {
     }
 
     /// Answers the hello. After a refusal, closes the connection once the answer has arrived.
-    pub(crate) async fn answer(&mut self, answer: &HelloReply) {
+    pub(crate) async fn answer(&mut self, answer: &HelloReply, appendix: &Appendix) {
         if let HelloReply::Welcome(own) = answer {
             self.keep_alive.start(&self.connection, own, self.is_translated(own.peer.address));
         }
@@ -466,7 +479,7 @@ impl Established {
             HelloReply::Welcome(hello) => HelloReply::Welcome(ACCEPTER.prove(&self.connection, hello)),
             refused => refused,
         };
-        proven.encode(&mut bytes);
+        proven.encode_with(appendix, &mut bytes);
         // The peer may have granted no flow-control credit for the answer.
         let written = tokio::time::timeout(HELLO_TIMEOUT, self.send.write_all(&bytes)).await;
         let written = matches!(written, Ok(Ok(())));

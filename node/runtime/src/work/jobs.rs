@@ -44,10 +44,14 @@ struct State {
 }
 
 impl Jobs {
-    pub(crate) fn start(self: &Arc<Self>, host: &Host) {
+    /// `stored`: the records in the state directory.
+    pub(crate) fn start(self: &Arc<Self>, host: &Host, stored: Vec<Record>) {
         let jobs = Arc::clone(self);
         let node = host.clone();
         host.calls().spawn(async move {
+            if !node.has_moved().await {
+                jobs.merge(stored);
+            }
             tokio::join!(jobs.send_requests(&node), jobs.store(&node), jobs.begin_rounds(), jobs.set_gauges(&node));
         });
     }
@@ -88,7 +92,7 @@ impl Jobs {
         if is_keeper { self.reports(host) } else { Vec::new() }
     }
 
-    pub(crate) fn merge(&self, records: Vec<Record>) {
+    fn merge(&self, records: Vec<Record>) {
         let board = &mut self.state.lock().board;
         for record in records {
             board.merge(record);

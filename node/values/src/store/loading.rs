@@ -67,6 +67,23 @@ impl Loaded {
     pub(crate) fn has_files(&self) -> bool {
         !self.series.is_empty()
     }
+
+    /// Takes the files of an earlier cluster out of use. Until that succeeds, the node takes no keys.
+    async fn disown(self, node: &Host, saving: &Saving) -> Self {
+        let has_values = self.values().is_some();
+        let has_threads = node.clock().system().has_threads();
+        let Self { mut files, hash_sample, .. } = self;
+        loop {
+            let attempt = spawn_blocking(has_threads, &Handle::current(), move || (files.disown(has_values), files));
+            let (result, returned) = attempt.await.expect("removing files does not panic");
+            files = returned;
+            let problem = result.err().map(|problem| format!("the files of its earlier cluster remain: {problem}"));
+            saving.state().report.problem.clone_from(&problem);
+            let Some(problem) = problem else { return Self { files, series: Vec::new(), hash_sample } };
+            tracing::warn!(problem, "this node has moved to another cluster, and takes no keys yet; trying again");
+            tokio::time::sleep(WARN_EVERY).await;
+        }
+    }
 }
 
 /// The service that answers stores that start. `store` has the node's store, if there is one.
@@ -191,10 +208,9 @@ impl Store {
             self.change(|replica| replica.stored.expect_files());
         }
         async move {
-            let had_epochs = loaded.series.iter().any(|series| series.reader.positions.is_some());
             let _closed = saving.closed.clone().drop_guard();
-            let Some(resumption) =
-                saving.closing.run_until_cancelled(store.await_members(&node, &saving, had_epochs)).await
+            let Some((loaded, resumption)) =
+                saving.closing.run_until_cancelled(store.await_cluster(&node, &saving, loaded)).await
             else {
                 return;
             };
@@ -213,9 +229,20 @@ impl Store {
         }
     }
 
-    async fn await_members(&self, node: &Host, saving: &Saving, had_epochs: bool) -> Resumption {
+    async fn await_cluster(&self, node: &Host, saving: &Saving, mut loaded: Loaded) -> (Loaded, Resumption) {
         let expected = self.settings().expected;
         let mut start = Start::new(node.cluster().clone(), node.name().to_string(), expected, self.copies());
+        self.await_join(node, saving, &mut start).await;
+        if node.has_moved().await {
+            saving.state().saved.clear();
+            loaded = loaded.disown(node, saving).await;
+        }
+        let had_epochs = loaded.series.iter().any(|series| series.reader.positions.is_some());
+        let resumption = self.await_members(node, saving, start, had_epochs).await;
+        (loaded, resumption)
+    }
+
+    async fn await_join(&self, node: &Host, saving: &Saving, start: &mut Start) {
         let clock = node.calls().clock();
         let began = node.calls().clock.now();
         while !node.is_joined().await {
@@ -229,6 +256,10 @@ impl Store {
             }
             tokio::time::sleep(POLL_EVERY).await;
         }
+    }
+
+    async fn await_members(&self, node: &Host, saving: &Saving, mut start: Start, had_epochs: bool) -> Resumption {
+        let clock = node.calls().clock();
         let mut warn_at = clock.now() + WARN_EVERY;
         loop {
             let view = node.view();

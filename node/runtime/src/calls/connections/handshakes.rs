@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use quinn::Incoming;
 use swimring_membership::{Instant, NodeId};
-use swimring_proto::hello::{Class, Hello, HelloReply, Refusal};
+use swimring_proto::hello::{Appendix, Class, Hello, HelloReply, Refusal};
 use swimring_proto::peers::{DialId, Peers, Route, Target};
 
 use crate::calls::Calls;
@@ -46,7 +46,7 @@ impl Calls {
     pub(super) async fn dial(self: Arc<Self>, dial: DialId, address: SocketAddr, expect: Option<NodeId>) {
         let mut hello = self.hello();
         hello.replaces_connection = self.connections.peers().replaces_connection(dial);
-        let result = self.connections.port.dial(address, expect, hello).await;
+        let result = self.connections.port.dial(address, expect, hello, &Appendix::default()).await;
         let now = self.clock.now();
         self.connections.dials.lock().remove(&dial);
         match result {
@@ -86,9 +86,9 @@ impl Calls {
             if port.should_log(address, &refusal) {
                 log_event!(self.log, WARN, event = "handshake_refused", %address, %refusal, "refused a connection for calls");
             }
-            return established.answer(&HelloReply::Refused(refusal)).await;
+            return established.answer(&HelloReply::Refused(refusal), &Appendix::default()).await;
         }
-        established.answer(&HelloReply::Welcome(self.hello())).await;
+        established.answer(&HelloReply::Welcome(self.hello()), &Appendix::default()).await;
         self.adopt(established, None);
         self.settle();
     }

@@ -1,6 +1,7 @@
 //! Why a dial or a handshake has failed, as a metric label and as a sentence for an operator.
 
 use quinn::TransportErrorCode;
+use swimring_proto::affiliation::Objection;
 use swimring_proto::hello::Refusal;
 
 use crate::telemetry::metrics;
@@ -16,6 +17,9 @@ pub(crate) enum DialError {
     Connection(#[from] quinn::ConnectionError),
     #[error("{0}")]
     Refused(Refusal),
+    /// The peer has the same secret, and is in another cluster.
+    #[error("{0}")]
+    Objected(Objection),
     #[error("the peer did not send a valid hello")]
     Malformed,
     #[error("the peer did not send its hello in time")]
@@ -27,6 +31,7 @@ impl DialError {
     pub(crate) fn reason(&self) -> &'static str {
         match self {
             Self::Refused(refusal) => metrics::refusal_name(*refusal),
+            Self::Objected(_) => metrics::OTHER_CLUSTER,
             Self::Malformed => "malformed",
             Self::Silent => "silent",
             Self::Connect(_) => "address",

@@ -28,6 +28,24 @@ impl Files {
         self.overruled = Some(Overruled { bytes_max });
     }
 
+    /// Takes all files out of use, because they are those of another cluster. They are set aside if they have values.
+    pub(in crate::store) fn disown(&mut self, has_values: bool) -> io::Result<()> {
+        let number = self.next_number - 1;
+        let names = self.files.iter().filter(|file| !file.is_removed).map(|file| &file.name);
+        let present = self.directory.list()?;
+        for name in self.obsolete.iter().chain(names).map(FileName::to_string).filter(|name| present.contains(name)) {
+            if has_values {
+                self.directory.rename(&name, &format!("{name}{ASIDE}{number}"))?;
+            } else {
+                self.directory.remove(&name)?;
+            }
+        }
+        self.obsolete.clear();
+        self.files.clear();
+        self.damaged_bytes = 0;
+        Ok(())
+    }
+
     /// `directory` is the path of the files.
     pub(in crate::store) fn report_aside(&self, directory: &Path) -> io::Result<Vec<SetAside>> {
         let mut sets = Vec::from_iter(self.sets_aside()?.into_values());
