@@ -12,7 +12,7 @@ use swimring_membership::{Name, Preset, Settings};
 #[cfg(feature = "runtime")]
 use swimring_redis::node::RedisSetup;
 use swimring_ring::{Hashing, Placement};
-use swimring_runtime::host::HostSettings;
+use swimring_runtime::host::{Advertise, HostSettings};
 use swimring_runtime::transport::identity_source::IdentitySource;
 use swimring_runtime::transport::tls::IdleTimeouts;
 use swimring_runtime::work::InvalidWork;
@@ -146,10 +146,9 @@ impl Builder {
             return Err(StartError::Service(name));
         }
         let work: Vec<RegisteredWork> = self.work.into_iter().collect::<Result<_, _>>()?;
-        let follower = match self.environment {
-            Some(environment) => environment.prepare(&mut self.host).await?,
-            None => None,
-        };
+        if let Some(environment) = self.environment {
+            environment.prepare(&mut self.host).await?;
+        }
         self.host.check()?;
         self.values.check(&self.host.limits, self.host.majority.is_some())?;
         if self.host.is_for_development() && self.host.state.is_none() {
@@ -170,9 +169,6 @@ impl Builder {
             }
         })?;
         self.node.fill(&node);
-        if let Some(follower) = follower {
-            follower.start(&node);
-        }
         #[cfg(feature = "admin")]
         self.admin.open(&node).await?;
         for start in self.keys {
@@ -224,9 +220,10 @@ impl Builder {
     ///
     /// If that is `0.0.0.0` or `::`, the default is this machine's address on the route to the seeds. [`start`](Self::start) then waits
     /// for up to a minute until a seed has an address, and fails if the node has no seeds. It logs why it waits, to
-    /// standard error if the program has no `tracing` subscriber.
+    /// standard error if the program has no `tracing` subscriber. The node follows that route when it changes, but never
+    /// replaces an address that is set here.
     pub fn advertise(mut self, address: IpAddr) -> Self {
-        self.host.advertise = Some(address);
+        self.host.advertise = Advertise::Given(address);
         self
     }
 

@@ -416,7 +416,7 @@ impl Swimring {
 
     /// Advertises this node at another IP address, with the same ports. Replaces all of the node's connections; calls
     /// in flight on them end as on a lost connection. Returns once this node's own view has the address; the other
-    /// members learn it within moments.
+    /// members learn it within moments. From then on, the node no longer changes its address by itself.
     ///
     /// # Errors
     /// [`StartError::Unspecified`] if the address is `0.0.0.0` or `::`, which no other member can reach. Nothing has

@@ -175,6 +175,7 @@ impl Control {
     pub fn move_to(&mut self, now: Instant, gossip: SocketAddr, calls: SocketAddr) {
         self.membership.move_to(now, gossip, calls);
         self.peers.move_to(now, gossip);
+        self.reach.note_move(now);
         self.process_events(now);
     }
 

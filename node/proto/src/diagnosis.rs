@@ -149,6 +149,10 @@ impl Survey {
             let cause = found.remove(at);
             put_first(&mut found, cause, "correct the seeds first");
         }
+        if let Some(at) = found.iter().position(|found| found.kind == "address_lost") {
+            let cause = found.remove(at);
+            put_first(&mut found, cause, "restore the lost address first");
+        }
         if let Some(cause) = self.refusing_seeds() {
             put_first(&mut found, cause, "correct the token, the label or the seeds first");
         }

@@ -34,6 +34,8 @@ pub mod epochs;
 pub mod footprint;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
+#[doc(hidden)]
+pub mod guessed_address;
 pub mod hello;
 #[doc(hidden)]
 pub mod inbound_call;

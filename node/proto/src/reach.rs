@@ -161,6 +161,15 @@ impl Reach {
         }
     }
 
+    /// The node has another address, so earlier failures no longer count. It needs a moment to connect to the members again.
+    pub(crate) fn note_move(&mut self, now: Instant) {
+        if self.standing != Standing::Reached && self.due.is_some() {
+            self.earlier_rounds = self.round;
+            self.asked.clear();
+            self.due = Some(now + RETEST_AFTER);
+        }
+    }
+
     /// The node lacks CPU time, which makes dials fail too. If it owns keys, it keeps them, and has its ports tested later.
     ///
     /// Giving them up would add a change of the ring to the load of all members.

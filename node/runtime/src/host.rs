@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use swimring_membership::{Event, Instant, InvalidProfile, Member, Name, NodeId, Profile};
@@ -13,6 +14,7 @@ use swimring_proto::view::View;
 use swimring_ring::KeyHash;
 use tokio::sync::{broadcast, oneshot, watch};
 
+pub use self::address::{Advertise, Place};
 pub use self::call_request::{CALL_TIMEOUT, CallRequest};
 pub use self::fan_out::{CALLS_AT_ONCE_MAX, Gathered, OWNERS_MAX};
 pub use self::fences::FenceTooHigh;
@@ -87,6 +89,8 @@ struct Parts {
     secret: [u8; 32],
     started: Instant,
     probe_period: Duration,
+    /// Whether the application has called `advertise`. The node then leaves its address alone.
+    has_address_from_application: AtomicBool,
 }
 
 /// Why a node will never own keys.

@@ -41,7 +41,6 @@ use swimring_runtime::telemetry::event_log::EventLog;
 use swimring_runtime::telemetry::metrics::REDIS_SECONDS;
 use swimring_runtime::transport::file_limit;
 use swimring_runtime::transport::identity_source::IdentitySource;
-use swimring_values::node::Values;
 use swimring_values::store::options::standalone_store;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::sync::CancellationToken;
@@ -159,9 +158,6 @@ async fn serve(
     let door = (listeners.has_front() || args.front.app.is_some()).then(|| front.start(&node));
     if !args.options.has_seeds() && !args.options.has_empty_seed() && !args.options.dev {
         alone::warn_if_unintended(&EventLog::default(), args.options.expect, unused);
-    }
-    if let Some(host) = args.options.advertise.clone() {
-        spawn(advertise::follow(Values::from(node.clone()).host().clone(), host, args.options.listen));
     }
     let running = RunningNode { node, store, departure: Departure::default(), servers: ClientServers::new(door) };
     let RunningNode { node, departure, .. } = &running;

@@ -2,17 +2,16 @@
 
 use std::io;
 
-use swimring_runtime::host::HostSettings;
+use swimring_runtime::host::{Advertise, HostSettings};
 use swimring_runtime::log_event;
 use swimring_runtime::options::variables::UnusedVariable;
 use swimring_runtime::options::{advertise, alone, secrets};
-use swimring_runtime::spawning::spawn;
 use swimring_runtime::telemetry::event_log::EventLog;
 
-use crate::{StartError, Swimring};
+use crate::StartError;
 
 pub(crate) struct Deferred {
-    /// `HOST` or `HOST:PORT`.
+    /// The text of `SWIMRING_ADVERTISE`.
     pub(super) advertise: Option<String>,
     pub(super) advertise_calls: Option<u16>,
     /// The variables of the store that are set.
@@ -32,33 +31,20 @@ impl Deferred {
         }
     }
 
-    /// Resolves the address to advertise. Returns what follows it once the node runs.
-    pub(crate) async fn prepare(self, host: &mut HostSettings) -> Result<Option<Follower>, StartError> {
+    /// Resolves the address to advertise.
+    pub(crate) async fn prepare(self, host: &mut HostSettings) -> Result<(), StartError> {
         if host.seeds.is_empty() && host.discover.is_none() && !host.has_empty_seed && !host.is_for_development() {
             alone::warn_if_unintended(&host.log, self.expect, &self.unused);
         }
         // `Builder::advertise` overrides the variables.
-        if host.advertise.is_some() {
-            return Ok(None);
+        if host.advertise != Advertise::Listening {
+            return Ok(());
         }
         let resolved = match &self.advertise {
-            Some(option) => Some(advertise::resolve(option, host.listen).await.map_err(invalid)?),
-            None => None,
+            Some(option) => advertise::resolve(option, host.listen).await.map_err(invalid)?,
+            None => advertise::Resolved::default(),
         };
-        advertise::apply(host, resolved, self.advertise_calls).map_err(invalid)?;
-        Ok(self.advertise.map(|option| Follower { option, listen: host.listen }))
-    }
-}
-
-/// Keeps the advertised address that of a host name.
-pub(crate) struct Follower {
-    option: String,
-    listen: std::net::SocketAddr,
-}
-
-impl Follower {
-    pub(crate) fn start(self, node: &Swimring) {
-        spawn(advertise::follow(node.host.clone(), self.option, self.listen));
+        advertise::apply(host, resolved, self.advertise_calls).map_err(invalid)
     }
 }
 

@@ -7,6 +7,11 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use swimring_membership::ordered::OrderedMap;
 
+pub(super) const VPN_INTERFACE: &str = "tun0";
+/// It has the addresses of all nodes.
+pub(super) const VPN_NETWORK: &str = "10.0.0.0/8";
+pub(super) const OUTER_INTERFACE: &str = "eth0";
+
 const FIRST: Ipv4Addr = Ipv4Addr::new(10, 0, 0, 1);
 const FIRST_OUTER: Ipv4Addr = Ipv4Addr::new(172, 16, 0, 1);
 

@@ -11,10 +11,10 @@ use swimring_membership::{Instant, Name, Rng};
 use swimring_runtime::lock::Lock;
 use swimring_runtime::transport::identity::{Identity, IdentityError};
 use swimring_runtime::transport::simulated_identity::identity_of;
-use swimring_runtime::transport::system::{Resolving, SaveDirectory, Socket, StateDirectory, System};
+use swimring_runtime::transport::system::{InterfaceAddress, Resolving, SaveDirectory, Socket, StateDirectory, System};
 use tokio::runtime::Handle;
 
-use super::addresses::outer_address_of;
+use super::addresses::{OUTER_INTERFACE, VPN_INTERFACE, outer_address_of};
 use super::disk::Disk;
 use super::host::{Clock, shifted};
 use super::network::Network;
@@ -143,6 +143,15 @@ impl System for SimulatedSystem {
 
     fn address_towards(&self, _: SocketAddr) -> Option<IpAddr> {
         Some(self.address_without_vpn().unwrap_or(self.address))
+    }
+
+    fn interfaces(&self) -> io::Result<Vec<InterfaceAddress>> {
+        let all = match self.behind_vpn {
+            Some(number) => vec![(OUTER_INTERFACE, outer_address_of(number)), (VPN_INTERFACE, self.address)],
+            None => vec![(OUTER_INTERFACE, self.address)],
+        };
+        let up = all.into_iter().filter(|(_, address)| self.has_address(*address));
+        Ok(up.map(|(name, address)| InterfaceAddress::new(name.into(), address)).collect())
     }
 }
 

@@ -9,11 +9,13 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use swimring_membership::Rng;
+use swimring_runtime::host::{Advertise, Place};
 use swimring_runtime::lock::Lock;
 use swimring_runtime::transport::simulated_identity::{cluster, name_of, token_of};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
+use super::addresses::{VPN_INTERFACE, VPN_NETWORK};
 use super::disk::Disk;
 use super::epoch::Epoch;
 use super::host::{Host, QUIET_STEP, STEP, Test, TestStatus};
@@ -347,11 +349,14 @@ impl World {
     fn listen(&self, builder: Builder, number: usize, vpn: Option<Advertised>) -> Builder {
         let address = self.shared.network.address(number);
         let Some(advertised) = vpn else { return builder.listen((address, PORT).into()) };
-        let builder = builder.listen((Ipv4Addr::UNSPECIFIED, PORT).into());
-        match advertised {
-            Advertised::Address => builder.advertise(address),
-            Advertised::Route => builder,
-        }
+        let mut builder = builder.listen((Ipv4Addr::UNSPECIFIED, PORT).into());
+        builder.host.advertise = match advertised {
+            Advertised::Address => Advertise::Given(address),
+            Advertised::Interface => Advertise::Place(Place::Interface(VPN_INTERFACE.into())),
+            Advertised::Network => Advertise::Place(Place::Network(VPN_NETWORK.parse().expect("it is a network"))),
+            Advertised::Route => Advertise::Listening,
+        };
+        builder
     }
 
     fn start(&mut self, number: usize, now: Duration, done: oneshot::Sender<Result<Swimring, String>>) {

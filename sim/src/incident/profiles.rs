@@ -204,7 +204,7 @@ mod tests {
             ("upgrades", &["older", "release=0.1.5", "release=0.1.6", "queues"]),
             ("owners", &["via=service", "via=router", "via=front"]),
             ("clusters", &["namesakes", "move", "swap-addresses", "wiped", "discovered", "--save-sync"]),
-            ("vpn", &["advertise=address", "advertise=route", "vpn-down all", "--majority"]),
+            ("vpn", &["advertise=address", "advertise=interface", "advertise=route", "vpn-down all", "--majority"]),
         ] {
             let plans: String = (0..50).map(|seed| draw(profile, seed).to_string()).collect();
             assert_eq!(wanted.iter().find(|words| !plans.contains(**words)), None, "{profile}");

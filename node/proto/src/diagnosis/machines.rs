@@ -98,6 +98,9 @@ fn severity_and_advice(kind: &str) -> (Severity, &'static str) {
             Severity::Error,
             "free space, correct the rights, or remove what is in the way; until then, do not restart it",
         ),
+        "address_lost" => {
+            (Severity::Error, "bring up the interface or the VPN that had this address, or correct --advertise")
+        }
         "identity_unusable" => (Severity::Error, "correct the files in its identity directory, or its token file"),
         "handshake_refused" => (Severity::Note, "if a node should join from there, check its certificate"),
         "seed_unknown" => (Severity::Note, "if this lasts, correct --seed, --seed-file or the DNS"),

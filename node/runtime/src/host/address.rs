@@ -1,151 +1,184 @@
-//! The address that a node advertises: it finds one on the route to its seeds, and changes it on request, or because the machine got
-//! another one (from DHCP, say).
+//! The address that a node advertises, while it runs. The node follows what the operator has named, and replaces only
+//! its own guess by another one.
 
 use std::net::{IpAddr, SocketAddr};
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use tokio::sync::oneshot;
+use swimring_proto::eligibility::Reason;
+use swimring_proto::guessed_address::{Guess, Observation, is_link_local};
+use tokio::sync::{oneshot, watch};
 
-use super::seeds::Seeds;
+pub use self::place::Place;
+pub(super) use self::route::address_towards_seeds;
 use super::{Host, StartError};
 use crate::gossip::ControlRequest;
 use crate::log_event;
-use crate::telemetry::event_log::tell_user;
-use crate::transport::families::{explain_seeds, reaches};
+use crate::options::advertise::resolve_host;
+use crate::transport::families::reaches;
 use crate::transport::system::System;
 
-/// How often the node checks that the machine still has the advertised address.
-const CHECK_EVERY: Duration = Duration::from_secs(5);
-/// How long a node that starts waits for a seed with a route. DNS servers may remember for 30 s that a name did not exist.
-const ROUTE_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long it pauses between two attempts.
-const ROUTE_RETRY_AFTER: Duration = Duration::from_secs(2);
+mod place;
+mod route;
 
-/// The address of this machine on the route to the seeds, for a node that listens on all addresses. While seeds cannot be
-/// resolved, the members that the node has `remembered` stand in for them.
-pub(super) async fn address_towards_seeds(
-    system: &dyn System,
-    seeds: &mut Seeds,
-    remembered: &[SocketAddr],
-) -> Result<IpAddr, StartError> {
-    let Ok(address) = tokio::time::timeout(ROUTE_TIMEOUT, wait_for_route(system, seeds, remembered)).await else {
-        return Err(StartError::NoRoute { why: why_no_route(seeds) });
-    };
-    if address.is_loopback()
-        && let Some(seed) = seeds.first_not_written_as_local()
-    {
-        return Err(StartError::NoRoute { why: format!("this machine resolves {seed} to a loopback address") });
-    }
-    tracing::info!(%address, "advertising the address of this machine on the route to its seeds");
-    Ok(address)
+/// How often the node checks the addresses and routes of its machine.
+const CHECK_EVERY: Duration = Duration::from_secs(1);
+/// How often it resolves a host name again.
+const RESOLVE_EVERY: Duration = Duration::from_secs(10);
+/// The most seeds, and the most members, whose routes it checks.
+const ROUTES_MAX: usize = 8;
+
+/// Which address a node advertises.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[expect(clippy::exhaustive_enums, reason = "only the packages of Swimring use it")]
+pub enum Advertise {
+    /// The one that it listens on. For `0.0.0.0` and `::`, that on the route to its seeds, which is a guess.
+    #[default]
+    Listening,
+    /// A guess from elsewhere.
+    Guessed(IpAddr),
+    Given(IpAddr),
+    /// That of a host name, beginning with this one.
+    HostName(String, IpAddr),
+    Place(Place),
 }
 
-async fn wait_for_route(system: &dyn System, seeds: &mut Seeds, remembered: &[SocketAddr]) -> IpAddr {
-    let mut announced = String::new();
-    loop {
-        seeds.begin_round();
-        let mut is_over = false;
-        while !is_over {
-            is_over = seeds.advance_round().await;
-            let is_complete = is_over && seeds.failure().is_none();
-            let mut addresses = seeds.addresses();
-            if is_over && !is_complete {
-                addresses.extend(remembered);
-            }
-            let reached = addresses.into_iter().filter(|seed| reaches(seeds.local(), *seed));
-            let routes: Vec<IpAddr> = reached.filter_map(|seed| system.address_towards(seed)).collect();
-            if let Some(address) = choose_route(&routes, is_complete) {
-                return address;
-            }
-            let why = why_no_route(seeds);
-            if why != announced {
-                announce_wait(&why);
-                announced = why;
-            }
+impl Advertise {
+    /// `None` if the start has to find it.
+    pub(super) fn address(&self) -> Option<IpAddr> {
+        match self {
+            Self::Guessed(address) | Self::Given(address) | Self::HostName(_, address) => Some(*address),
+            Self::Listening | Self::Place(_) => None,
         }
-        tokio::time::sleep(ROUTE_RETRY_AFTER).await;
     }
-}
-
-fn why_no_route(seeds: &Seeds) -> String {
-    if let Some(mismatch) = explain_seeds(seeds.local(), &seeds.addresses()) {
-        return mismatch;
-    }
-    match seeds.failure() {
-        Some(failure) => failure,
-        None if seeds.addresses().is_empty() => "their lookup has not ended".into(),
-        None => "this machine has no route to any of them".into(),
-    }
-}
-
-/// A program without a log would seem to hang: it has no node to ask yet. Failing at once would stop nodes whose
-/// DNS records appear only after they start.
-fn announce_wait(why: &str) {
-    let seconds = ROUTE_TIMEOUT.as_secs();
-    let text = format!("waiting for up to {seconds} s until the seeds show which address to advertise ({why})");
-    tell_user(&text);
-}
-
-/// Chooses among the local addresses on the routes to the seeds. A machine may resolve its own name to a loopback address, so such an
-/// address counts only if all seeds are known, and none is elsewhere.
-fn choose_route(routes: &[IpAddr], is_complete: bool) -> Option<IpAddr> {
-    let outside = routes.iter().find(|address| !address.is_loopback());
-    outside.or(routes.first().filter(|_| is_complete)).copied()
 }
 
 impl Host {
     pub async fn advertise(&self, address: IpAddr) -> Result<(), StartError> {
-        let at = |port: u16| SocketAddr::new(address, port);
-        let gossip = at(self.gossip_address().port());
-        let calls = at(self.calls_address().port());
         if address.is_unspecified() {
-            return Err(StartError::Unspecified(gossip));
+            return Err(StartError::Unspecified(SocketAddr::new(address, self.gossip_address().port())));
         }
+        self.0.has_address_from_application.store(true, Relaxed);
+        self.move_to(address).await;
+        Ok(())
+    }
+
+    async fn move_to(&self, address: IpAddr) {
+        let gossip = SocketAddr::new(address, self.gossip_address().port());
+        let calls = SocketAddr::new(address, self.calls_address().port());
         if gossip == self.gossip_address() {
-            return Ok(());
+            return;
         }
         self.0.calls.move_to(gossip);
         let (done, applied) = oneshot::channel();
         self.ask(ControlRequest::Move([gossip, calls], done)).await;
         // If the node has ended, there is no answer and nothing to advertise.
         _ = applied.await;
-        Ok(())
     }
 }
 
-/// Follows the machine's own address for as long as the node advertises one of them. If the node advertises the
-/// address of a router, only the operator can change it.
-pub(crate) async fn follow_address(node: Host) {
-    let mut was_local = false;
-    loop {
-        let advertised = node.gossip_address().ip();
-        if node.0.calls.clock.system().has_address(advertised) {
-            was_local = true;
-        } else if was_local && let Some(address) = outgoing_address(&node) {
-            log_event!(node.log(), WARN, %advertised, %address, "this machine has lost the advertised address; advertising its new one");
-            if let Err(problem) = node.advertise(address).await {
-                log_event!(node.log(), WARN, %problem, "cannot advertise the new address of this machine");
+/// Keeps the advertised address up to date.
+pub(super) struct Follower {
+    node: Host,
+    advertise: Advertise,
+    listen: SocketAddr,
+    seeds: watch::Receiver<Vec<SocketAddr>>,
+    guess: Guess,
+    /// The advertised address that the machine has had most recently. That of a router never is one.
+    last_local: Option<IpAddr>,
+    /// The address whose loss the log has reported, until that is over.
+    lost: Option<IpAddr>,
+}
+
+impl Follower {
+    pub(super) fn new(
+        node: Host,
+        advertise: Advertise,
+        listen: SocketAddr,
+        seeds: watch::Receiver<Vec<SocketAddr>>,
+    ) -> Self {
+        Self { node, advertise, listen, seeds, guess: Guess::default(), last_local: None, lost: None }
+    }
+
+    pub(super) async fn run(mut self) {
+        let is_host_name = matches!(self.advertise, Advertise::HostName(..));
+        loop {
+            let next = self.next_address().await;
+            if let Some(address) = next.filter(|_| !self.node.0.has_address_from_application.load(Relaxed)) {
+                self.replace_address(address).await;
+            }
+            self.report_loss();
+            tokio::select! {
+                biased;
+                () = tokio::time::sleep(if is_host_name { RESOLVE_EVERY } else { CHECK_EVERY }) => {}
+                () = self.node.0.gossip.inbox.closed() => return,
             }
         }
-        tokio::select! {
-            biased;
-            () = tokio::time::sleep(CHECK_EVERY) => {}
-            () = node.0.gossip.inbox.closed() => return,
+    }
+
+    fn system(&self) -> &dyn System {
+        self.node.clock().system().as_ref()
+    }
+
+    /// `None`: the present one stays, also if nothing else can be found just now.
+    async fn next_address(&mut self) -> Option<IpAddr> {
+        let present = self.node.gossip_address().ip();
+        match &self.advertise {
+            Advertise::Listening | Advertise::Guessed(_) if self.listen.ip().is_unspecified() => {
+                let observation = self.observe(present);
+                self.guess.revise(self.node.clock().now(), &observation)
+            }
+            Advertise::Listening | Advertise::Guessed(_) | Advertise::Given(_) => None,
+            Advertise::HostName(name, _) => {
+                let addresses = resolve_host(name, self.listen).await.ok()?;
+                addresses.first().copied().filter(|first| !first.is_unspecified() && !addresses.contains(&present))
+            }
+            Advertise::Place(_) if self.system().has_address(present) && !is_link_local(present) => None,
+            Advertise::Place(place) => place.address(self.system(), self.listen).ok().filter(|found| *found != present),
         }
     }
-}
 
-/// The local address that this machine uses to reach other members. Sends nothing.
-fn outgoing_address(node: &Host) -> Option<IpAddr> {
-    let view = node.view();
-    let own = node.gossip_address();
-    let others = view.members().map(|member| member.record.profile().gossip);
-    let mut others = others.filter(|other| *other != own && other.is_ipv4() == own.is_ipv4());
-    others.find_map(|other| local_address_for(node.0.calls.clock.system().as_ref(), other))
-}
+    fn observe(&self, present: IpAddr) -> Observation {
+        let view = self.node.view();
+        let others = view.members().filter(|member| member.record.id() != self.node.id());
+        let seeds = self.seeds.borrow();
+        Observation {
+            present,
+            is_local: self.system().has_address(present),
+            to_seeds: self.routes_to(seeds.iter().copied()),
+            to_members: self.routes_to(others.map(|member| member.record.profile().gossip)),
+            is_unreached: self.node.calls().why_not_ready() == Some(Reason::Unreached),
+        }
+    }
 
-fn local_address_for(system: &dyn System, other: SocketAddr) -> Option<IpAddr> {
-    system.address_towards(other).filter(|local| !local.is_loopback() || other.ip().is_loopback())
+    /// The local addresses from which packets to other machines leave. Sends nothing.
+    fn routes_to(&self, peers: impl Iterator<Item = SocketAddr>) -> Vec<IpAddr> {
+        let reached = peers.filter(|peer| reaches(self.listen, *peer)).take(ROUTES_MAX);
+        reached.filter_map(|peer| self.system().address_towards(peer).filter(|local| *local != peer.ip())).collect()
+    }
+
+    async fn replace_address(&self, address: IpAddr) {
+        let advertised = self.node.gossip_address().ip();
+        if matches!(self.advertise, Advertise::Listening | Advertise::Guessed(_)) {
+            log_event!(self.node.log(), WARN, %advertised, %address, "this node has guessed its address again, because the routes have changed or members cannot dial it; set --advertise to prevent that");
+        }
+        self.node.move_to(address).await;
+    }
+
+    fn report_loss(&mut self) {
+        let present = self.node.gossip_address().ip();
+        let is_local = self.system().has_address(present);
+        let log = self.node.log();
+        if let Some(address) = self.lost.take_if(|lost| is_local || *lost != present) {
+            log_event!(log, INFO, event = "address_back", %address, "this node no longer advertises an address that its machine has lost");
+        }
+        if is_local {
+            self.last_local = Some(present);
+        } else if self.last_local == Some(present) && self.lost.is_none() {
+            self.lost = Some(present);
+            log_event!(log, WARN, event = "address_lost", address = %present, "this machine has lost the advertised address, so no member can dial this node");
+        }
+    }
 }
 
 #[cfg(test)]
@@ -154,19 +187,11 @@ mod tests {
     use crate::transport::system::OperatingSystem;
 
     #[test]
-    fn loopback_is_advertised_only_if_all_seeds_are_on_this_machine() {
-        let here = IpAddr::from([127, 0, 0, 1]);
-        let outside = IpAddr::from([10, 0, 0, 7]);
-        assert_eq!(choose_route(&[here, outside], false), Some(outside));
-        assert_eq!(choose_route(&[here], false), None);
-        assert_eq!(choose_route(&[here], true), Some(here));
-    }
-
-    #[test]
     fn the_loopback_address_is_local_and_reaches_itself() {
         let here = IpAddr::from([127, 0, 0, 1]);
         let elsewhere = IpAddr::from([192, 0, 2, 1]);
         assert_eq!([here, elsewhere].map(|address| OperatingSystem.has_address(address)), [true, false]);
-        assert_eq!(local_address_for(&OperatingSystem, SocketAddr::new(here, 9)), Some(here));
+        assert_eq!(OperatingSystem.address_towards(SocketAddr::new(here, 9)), Some(here));
+        assert!(OperatingSystem.interfaces().unwrap().iter().any(|local| local.address == here));
     }
 }

@@ -9,7 +9,7 @@ use swimring_membership::Name;
 use swimring_proto::affiliation::Lookup;
 use tokio::time::Instant;
 
-use super::{Host, HostSettings, StartError};
+use super::{Advertise, Host, HostSettings, StartError};
 use crate::development::{ANY_PORT, Addresses, Arrival, Entry, Project, Registry, refusal, require_loopback};
 use crate::gossip::ControlRequest;
 use crate::telemetry::event_log::tell_user;
@@ -34,7 +34,7 @@ impl HostSettings {
         // These come first, because a node that listens on all addresses advertises one without being asked.
         require_loopback("listen", self.listen)?;
         require_loopback("listen-calls", self.calls_listen_address()?)?;
-        if self.advertise.is_some() || self.advertise_ports.is_some() {
+        if self.advertise != Advertise::Listening || self.advertise_ports.is_some() {
             return Err(refusal("an address to advertise"));
         }
         Ok(())

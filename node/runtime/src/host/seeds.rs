@@ -11,6 +11,7 @@ use futures_util::future::BoxFuture;
 use swimring_membership::Instant;
 use swimring_membership::ordered::{OrderedMap, OrderedSet};
 use swimring_proto::affiliation::Lookup;
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::is_seed;
@@ -45,6 +46,8 @@ pub(super) struct Seeds {
     failures: OrderedMap<String, String>,
     has_logged_limit: bool,
     lookups: JoinSet<Answer>,
+    /// Has the result of [`addresses`](Self::addresses).
+    published: watch::Sender<Vec<SocketAddr>>,
     log: EventLog,
 }
 
@@ -71,6 +74,7 @@ impl Seeds {
             failures: OrderedMap::new(),
             has_logged_limit: false,
             lookups: JoinSet::new(),
+            published: watch::Sender::default(),
             log,
         }
     }
@@ -97,6 +101,11 @@ impl Seeds {
     pub(super) fn addresses(&self) -> Vec<SocketAddr> {
         let seeds = self.fixed.iter().chain(&self.discovered);
         seeds.filter_map(|seed| self.addresses.get(seed)).flatten().copied().collect()
+    }
+
+    /// Follows the [addresses](Self::addresses).
+    pub(super) fn watch(&self) -> watch::Receiver<Vec<SocketAddr>> {
+        self.published.subscribe()
     }
 
     /// What the seeds stand for, for a node with the gossip address `own`. `began`: when the round began, if it is over.
@@ -140,6 +149,12 @@ impl Seeds {
 
     /// Waits until all lookups of the round have ended, and returns true. Returns false earlier if the rest of them are slow.
     pub(super) async fn advance_round(&mut self) -> bool {
+        let is_over = self.collect_answers().await;
+        self.published.send_replace(self.addresses());
+        is_over
+    }
+
+    async fn collect_answers(&mut self) -> bool {
         loop {
             match tokio::time::timeout(LOOKUP_PATIENCE, self.lookups.join_next()).await {
                 Ok(Some(Ok(Answer::Discovered(answer)))) => self.on_discovered(answer),

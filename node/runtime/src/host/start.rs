@@ -17,7 +17,7 @@ use swimring_proto::peers::{Peers, PeersConfig};
 use swimring_proto::work::fence_at;
 use swimring_ring::{ARCS_LOG2_MAX, ARCS_LOG2_MIN, Hashing, KeyHasher, Placement};
 
-use super::address::{address_towards_seeds, follow_address};
+use super::address::{Advertise, Follower, address_towards_seeds};
 use super::departures::follow_departures;
 use super::development::follow_registry;
 use super::discovery::{await_other_node, discover};
@@ -53,7 +53,7 @@ pub struct HostSettings {
     pub state: Option<PathBuf>,
     pub listen: SocketAddr,
     pub listen_calls: Option<SocketAddr>,
-    pub advertise: Option<IpAddr>,
+    pub advertise: Advertise,
     /// The ports for gossip and for calls.
     pub advertise_ports: Option<[u16; 2]>,
     pub seeds: Vec<String>,
@@ -123,7 +123,7 @@ impl HostSettings {
             state: None,
             listen,
             listen_calls: None,
-            advertise: None,
+            advertise: Advertise::default(),
             advertise_ports: None,
             seeds: Vec::new(),
             discover: None,
@@ -157,7 +157,6 @@ impl HostSettings {
     /// Reads the identity, binds both ports, and opens the state directory. The settings have passed [`check`](Self::check).
     pub async fn prepare(mut self) -> Result<Prepared, StartError> {
         metrics::describe();
-        self.warn_if_unreachable();
         let arrival = self.arrive().await?;
         let identity = self.load_identity()?;
         let config = Config::new(self.membership.clone())?;
@@ -183,9 +182,11 @@ impl HostSettings {
         let state_directory = self.state_directory(&identity)?;
         let opened = open_state(&self.system, &state_directory, identity.id(), &self.log).await;
         let state = opened.map_err(|problem| self.explain_state_error(problem, &identity))?;
+        let named = self.named_address().await?;
+        self.warn_if_unreachable(named);
         let routed = self.routed_address(&mut seeds, &state.members()).await?;
-        let gossip_address = self.advertised(gossip_socket.local_addr(), gossip_port, routed);
-        let calls_address = self.advertised(calls_socket.local_addr(), calls_port, routed);
+        let gossip_address = SocketAddr::new(named.unwrap_or_else(|| own_address(&gossip_socket, routed)), gossip_port);
+        let calls_address = SocketAddr::new(named.unwrap_or_else(|| own_address(&calls_socket, routed)), calls_port);
         let mut profile = self.profile(identity.name.clone(), gossip_address, calls_address);
         if self.services_only {
             profile.weight = 0;
@@ -262,6 +263,14 @@ impl HostSettings {
         problem
     }
 
+    /// The address that `--advertise` stands for, if it is set.
+    async fn named_address(&self) -> Result<Option<IpAddr>, StartError> {
+        match &self.advertise {
+            Advertise::Place(place) => place.await_address(self.system.as_ref(), self.listen).await.map(Some),
+            other => Ok(other.address()),
+        }
+    }
+
     /// The address that stands for `0.0.0.0` or `::`, if the node needs one and has seeds to find it.
     async fn routed_address(&self, seeds: &mut Seeds, remembered: &[SocketAddr]) -> Result<Option<IpAddr>, StartError> {
         if !self.advertises_route() {
@@ -277,11 +286,11 @@ impl HostSettings {
         let calls = self.system.bind(address).map_err(|source| StartError::ListenCalls { address, source })?;
         Ok((gossip, calls))
     }
+}
 
-    fn advertised(&self, local: SocketAddr, port: u16, routed: Option<IpAddr>) -> SocketAddr {
-        let own = routed.filter(|_| local.ip().is_unspecified()).unwrap_or(local.ip());
-        SocketAddr::new(self.advertise.unwrap_or(own), port)
-    }
+fn own_address(socket: &Socket, routed: Option<IpAddr>) -> IpAddr {
+    let local = socket.local_addr().ip();
+    routed.filter(|_| local.is_unspecified()).unwrap_or(local)
 }
 
 impl Prepared {
@@ -337,6 +346,7 @@ impl Prepared {
         let job_records = self.state.jobs();
         self.add_service(work::jobs::SERVICE, work.jobs.service(Clock::new(Arc::clone(self.system()))));
         let local = self.gossip_socket.local_addr();
+        let advertise = self.settings.advertise.clone();
         let remembered = self.state.members();
         let has_key_tasks = self.settings.has_key_tasks;
         let has_empty_seed = self.settings.has_empty_seed && !self.seeds.is_configured();
@@ -354,8 +364,9 @@ impl Prepared {
         }
         spawn(follow_departures(host.clone()));
         spawn(keep_identity(host.clone()));
-        if local.ip().is_unspecified() {
-            spawn(follow_address(host.clone()));
+        // A socket on one address stays there, and its errors tell when that is gone.
+        if local.ip().is_unspecified() || advertise != Advertise::Listening {
+            spawn(Follower::new(host.clone(), advertise, local, seeds.watch()).run());
         }
         match entry {
             Some(entry) => spawn(follow_registry(host, entry)),
@@ -499,6 +510,7 @@ impl Prepared {
             reporters: report::Reporters::default(),
             started: calls.clock.now(),
             probe_period: settings.membership.probe_period,
+            has_address_from_application: false.into(),
             gossip,
             calls,
             work,

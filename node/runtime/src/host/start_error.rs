@@ -134,6 +134,15 @@ pub enum StartError {
         /// What is wrong with the seeds.
         why: String,
     },
+    /// The node is to advertise an interface or a network, and its machine has got no address there within a minute.
+    #[error("--advertise {place}: {why}")]
+    #[non_exhaustive]
+    NoAddress {
+        /// The interface or the network.
+        place: String,
+        /// What the machine lacks.
+        why: String,
+    },
     /// The floor for fences is out of range.
     #[error(transparent)]
     Fence(#[from] super::FenceTooHigh),

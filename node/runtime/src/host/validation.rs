@@ -2,13 +2,13 @@
 //! options of a plan all go through them.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use swimring_membership::ordered::sort;
 use swimring_membership::{Name, Profile};
 use swimring_proto::link::LinkLimits;
 
-use super::{FenceTooHigh, HostSettings, StartError, is_seed};
+use super::{Advertise, FenceTooHigh, HostSettings, StartError, is_seed};
 use crate::log_event;
 
 pub fn check_syncing(syncs: bool, saves: bool, has_majority_rule: bool) -> Result<(), StartError> {
@@ -49,15 +49,16 @@ impl HostSettings {
     /// Whether the node advertises its address on the route to its seeds, in place of `0.0.0.0` or `::`.
     pub(super) fn advertises_route(&self) -> bool {
         let has_seeds = !self.seeds.is_empty() || self.discover.is_some();
-        self.advertise.is_none() && self.listen.ip().is_unspecified() && has_seeds
+        self.advertise == Advertise::Listening && self.listen.ip().is_unspecified() && has_seeds
     }
 
     /// `listening` has the addresses for gossip and for calls.
     fn check_advertised(&self, listening: [SocketAddr; 2]) -> Result<(), StartError> {
         for (index, local) in listening.into_iter().enumerate() {
-            let ip = self.advertise.unwrap_or(local.ip());
+            let ip = self.advertise.address().unwrap_or(local.ip());
+            let is_found_later = self.advertises_route() || matches!(self.advertise, Advertise::Place(_));
             let mapped_port = self.advertise_ports.map(|ports| ports[index]);
-            if ip.is_unspecified() && !self.advertises_route() || mapped_port == Some(0) {
+            if ip.is_unspecified() && !is_found_later || mapped_port == Some(0) {
                 return Err(StartError::Unspecified(SocketAddr::new(ip, mapped_port.unwrap_or(local.port()))));
             }
         }
@@ -70,10 +71,10 @@ impl HostSettings {
         Profile { name, gossip, calls, zone: self.zone.clone(), weight: self.weight, tags }
     }
 
-    pub(super) fn warn_if_unreachable(&self) {
+    pub(super) fn warn_if_unreachable(&self, named: Option<IpAddr>) {
         let is_elsewhere = |seed: &&String| seed.parse().is_ok_and(|seed: SocketAddr| !seed.ip().is_loopback());
         let listens_here = self.listen.ip().is_loopback();
-        if let Some(address) = self.advertise.filter(|address| address.is_loopback() != listens_here) {
+        if let Some(address) = named.filter(|address| address.is_loopback() != listens_here) {
             log_event!(
                 self.log, WARN,
                 listen = %self.listen,

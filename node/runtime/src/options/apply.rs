@@ -9,7 +9,7 @@ use super::given::Given;
 use super::table::NodeOptions;
 use super::{advertise, seed_file};
 use crate::development::refusal;
-use crate::host::{HostSettings, StartError, check_syncing};
+use crate::host::{Advertise, HostSettings, StartError, check_syncing};
 use crate::transport::certs::InvalidToken;
 use crate::transport::identity_source::IdentitySource;
 
@@ -42,8 +42,9 @@ impl NodeOptions {
         let gossip_port = advertised.and_then(|(_, port)| port);
         host.advertise_ports = advertise::ports(gossip_port, self.advertise_calls, self.listen_calls)?;
         if advertised.is_some() || self.advertises_host_name() {
-            let address = advertised.and_then(|(host, _)| host.parse().ok());
-            host.advertise = Some(address.unwrap_or(ADDRESS_OF_ANY_NAME));
+            let literal = advertised.map_or(Ok(None), |(host, _)| advertise::literal(host));
+            let literal = literal.map_err(|problem| format!("--advertise: {problem}"))?;
+            host.advertise = literal.unwrap_or(Advertise::Given(ADDRESS_OF_ANY_NAME));
         }
         host.check().map_err(|problem| problem.to_string())?;
         check_syncing(self.save_sync, self.save.is_some(), self.majority).map_err(|problem| problem.to_string())

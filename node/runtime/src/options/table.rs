@@ -95,9 +95,9 @@ table! {
     default_listen: Option<SocketAddr> = optional(address) { value: "IP:PORT", is_hidden: true, field: None }
     /// UDP address to listen on for calls; by default, the gossip address with the next port
     listen_calls: Option<SocketAddr> = optional(address) { value: "IP:PORT", scope: AllNodes }
-    /// Address at which other nodes reach this node: HOST, or HOST:PORT if a container or router maps the port. A host
-    /// name is resolved again every 10 s. By default, the --listen address, or for 0.0.0.0 and [::] the address on the
-    /// route to the seeds
+    /// Address at which other nodes reach this node: an IP address, a host name, an interface such as tailscale0, or a
+    /// network such as 10.0.0.0/8. Append :PORT if a container or router maps the port. By default, the --listen
+    /// address, or for 0.0.0.0 and [::] the address on the route to the seeds
     advertise: Option<String> = optional(str::parse) { value: "HOST", scope: AllNodes }
     /// Port at which other nodes reach this node for calls, with --advertise HOST:PORT; by default, the port after that
     /// one. Required if --listen-calls is set as well

@@ -16,7 +16,8 @@ const TEXT_BYTES_MAX: usize = 400;
 /// How long a problem is reported after it was logged, unless an event ends it. The log repeats those that last.
 const PROBLEM_LASTS: Duration = Duration::from_secs(11 * 60);
 /// Problems that last until the log says that they are over: the event that reports each, and the one that ends it.
-const WITH_END: [(&str, &str); 6] = [
+const WITH_END: [(&str, &str); 7] = [
+    ("address_lost", "address_back"),
     ("majority_lost", "majority"),
     ("state_not_stored", "state_stored"),
     ("identity_unusable", "identity_usable"),

@@ -64,6 +64,21 @@ impl Socket {
 /// The addresses of a seed, once they are known.
 pub type Resolving = Pin<Box<dyn Future<Output = io::Result<Vec<SocketAddr>>> + Send>>;
 
+/// One address of a network interface.
+#[doc(hidden)]
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct InterfaceAddress {
+    pub interface: String,
+    pub address: IpAddr,
+}
+
+impl InterfaceAddress {
+    pub fn new(interface: String, address: IpAddr) -> Self {
+        Self { interface, address }
+    }
+}
+
 /// The source of everything that a node gets from outside the process, and of its threads. The methods with a default
 /// use the operating system.
 pub trait System: Send + Sync + 'static {
@@ -201,6 +216,21 @@ pub trait System: Send + Sync + 'static {
         let socket = std::net::UdpSocket::bind(any).ok()?;
         socket.connect(peer).ok()?;
         socket.local_addr().ok().map(|local| local.ip())
+    }
+
+    /// The IP addresses of this machine's interfaces.
+    ///
+    /// # Errors
+    /// If the system does not tell.
+    #[doc(hidden)]
+    fn interfaces(&self) -> io::Result<Vec<InterfaceAddress>> {
+        let with_ip = |entry: nix::ifaddrs::InterfaceAddress| {
+            let address = entry.address?;
+            let ipv4 = address.as_sockaddr_in().map(|address| address.ip().into());
+            let ip = ipv4.or_else(|| address.as_sockaddr_in6().map(|address| address.ip().into()))?;
+            Some(InterfaceAddress::new(entry.interface_name, ip))
+        };
+        Ok(nix::ifaddrs::getifaddrs()?.filter_map(with_ip).collect())
     }
 }
 

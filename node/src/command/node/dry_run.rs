@@ -30,7 +30,7 @@ pub(in crate::command) fn dry_run(mut args: NodeArgs) -> Result<(), Failure> {
         host.check_identity().map_err(start_failure)?;
         state = known_state_directory(&host);
     }
-    client_runtime()?.block_on(addresses::advertised(&args.options)).map_err(Failure::with(REFUSED))?;
+    client_runtime()?.block_on(addresses::check_advertised(&args.options)).map_err(Failure::with(REFUSED))?;
     check_machine(&args, state.as_deref()).map_err(Failure::with(REFUSED))
 }
 

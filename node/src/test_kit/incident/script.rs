@@ -100,6 +100,8 @@ keywords! {
     /// What `--advertise` names, at a node that listens on all addresses and reaches the others only over a VPN.
     Advertised {
         Address = "address",
+        Interface = "interface",
+        Network = "network",
         /// Nothing, so the node takes its address from the route to its seeds.
         Route = "route",
     }

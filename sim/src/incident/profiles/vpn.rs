@@ -23,7 +23,8 @@ pub(super) fn draw(draft: &mut Draft) {
     }
 }
 
+/// A start may wait for the VPN, so it must not hold up the step that ends the fault.
 fn add_start_before_vpn(draft: &mut Draft, node: usize, lasts: &str) {
-    draft.add_after(1, 3, &format!("crash n{node}"));
-    draft.add(format!("then vpn-down n{node} ; then start n{node} ; then {lasts} heal"));
+    let at = time(draft.seconds(1, 20));
+    draft.add(format!("at {at} crash n{node} for 100ms ; at {at} vpn-down n{node} for {lasts}"));
 }

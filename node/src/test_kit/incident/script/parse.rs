@@ -221,7 +221,7 @@ fn set_data(data: &mut Data, words: &[&str]) -> Parsed<()> {
 
 fn advertised(words: &[&str]) -> Parsed<Advertised> {
     let what = if let [only] = words { only.strip_prefix("advertise=") } else { None };
-    what.ok_or("write `vpn advertise=address|route`")?.parse()
+    what.ok_or("write `vpn advertise=address|interface|network|route`")?.parse()
 }
 
 fn work(words: &[&str]) -> Parsed<Work> {
