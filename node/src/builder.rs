@@ -155,7 +155,7 @@ impl Builder {
             // Saved values need the votes in the state directories, and the default ones last for one session only.
             self.host.state = self.values.save_directory();
         }
-        let mut prepared = self.host.prepare().await?;
+        let mut prepared = self.host.prepare(self.values.save_directory()).await?;
         self.values.prepare(&mut prepared).await?;
         #[cfg(feature = "runtime")]
         let redis = RedisSetup::prepare(&mut prepared, self.values.store.as_ref());
@@ -201,6 +201,28 @@ impl Builder {
     pub fn state(mut self, directory: impl Into<PathBuf>) -> Self {
         self.host.state = Some(directory.into());
         self
+    }
+
+    /// Makes [`start`](Self::start) fail unless [`init`](Self::init) or `swimring init` has prepared the state directory and
+    /// the store's data directory, or a node has used them. Default: the node takes empty directories for a first start.
+    ///
+    /// Set it wherever a volume can be mounted late. If most nodes start without their volumes, they found an empty cluster.
+    pub fn require_init(mut self) -> Self {
+        self.host.requires_init = true;
+        self
+    }
+
+    /// Prepares the directories of this builder for [`require_init`](Self::require_init), as `swimring init` does. It
+    /// changes no state and no values.
+    ///
+    /// Call it only when an operator sets the node up, or has replaced a disk. A call at each start would also prepare the
+    /// empty directories below a mount point.
+    ///
+    /// # Errors
+    /// If a directory cannot be written, if the two were prepared for different nodes, or in the development mode.
+    pub fn init(&self) -> Result<(), StartError> {
+        let directories = self.host.directories(self.values.save_directory())?;
+        directories.prepare(self.host.system.as_ref()).map(drop)
     }
 
     /// The UDP address to listen on for gossip. Default: 127.0.0.1:7946, which only nodes on the same machine can

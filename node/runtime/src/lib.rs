@@ -41,6 +41,9 @@ pub mod majority;
 pub mod options;
 #[cfg(unix)]
 mod ordered_mutex;
+#[doc(hidden)]
+#[cfg(unix)]
+pub mod preparation;
 #[cfg(unix)]
 pub mod publisher;
 #[doc(hidden)]

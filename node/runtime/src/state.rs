@@ -31,7 +31,7 @@ const FENCE_LEAD: u64 = 1_000;
 /// Most contacts stored.
 const CONTACTS_MAX: usize = 256;
 /// The file in the directory.
-const FILE: &str = "state.json";
+pub(crate) const FILE: &str = "state.json";
 
 /// The open state directory of a node.
 pub(crate) struct State {
@@ -264,6 +264,11 @@ impl State {
             self.writer.submit(self.stored.clone());
         }
     }
+}
+
+/// Whether this is the intact state file of another node.
+pub(crate) fn is_of_other_node(file: &[u8], id: NodeId) -> bool {
+    !checksum::is_wrong(file) && serde_json::from_slice::<Stored>(file).is_ok_and(|stored| stored.id != id.to_string())
 }
 
 fn write(directory: &dyn StateDirectory, stored: &Stored) -> io::Result<()> {

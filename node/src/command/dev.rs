@@ -40,7 +40,7 @@ pub(super) struct DevArgs {
 pub(super) fn adapt_help(option: Arg) -> Arg {
     match option.get_id().as_str() {
         "dev" | "name" | "admin" | "identity" | "token" | "token_file" | "seed" | "seed_file" | "advertise"
-        | "advertise_calls" => option.hide(true),
+        | "advertise_calls" | "require_init" => option.hide(true),
         "http" => {
             option.help("Address of the first node's key-value service; by default 127.0.0.1:8081, if that is free")
         }

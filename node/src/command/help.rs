@@ -12,7 +12,7 @@ struct Group {
 
 const GROUPS: [Group; 7] = [
     Group { heading: "Try it on this machine", commands: &["dev", "demo"] },
-    Group { heading: "Set up and run a node", commands: &["node", "certs", "config"] },
+    Group { heading: "Set up and run a node", commands: &["node", "init", "certs", "config"] },
     Group {
         heading: "Inspect the cluster",
         commands: &["status", "check", "health", "members", "top", "events", "views", "ring", "bundle"],

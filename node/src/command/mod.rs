@@ -223,6 +223,14 @@ enum Command {
     /// A node stores values for Redis and HTTP clients, and can be the HTTP proxy of an application. Each option is
     /// also an environment variable, and a field of the --config file.
     Node(node::NodeFlags),
+    /// Prepare the directories of a new node, for --require-init
+    ///
+    /// Run it once, with the volumes mounted, as the user of the node and with its options or its --config file. Run it
+    /// again after you have replaced a disk. It changes no state and no values.
+    ///
+    /// Never run it at each start: it would also prepare the empty directories below a mount point.
+    #[command(mut_args(node::adapt_init_help))]
+    Init(node::InitArgs),
     /// Run a program as a singleton, in shards, or on a schedule
     ///
     /// Each shard, and each run of a job, is one process on one machine. If that machine fails, another one takes over.
@@ -473,6 +481,7 @@ fn run(command: Command, unused: &[UnusedVariable]) -> Result<ExitCode, Failure>
 
         Command::Certs(command) => certs::run(&command).map(|()| ExitCode::SUCCESS).map_err(Failure::with(REFUSED)),
         Command::Config(Config::Show { config }) => config::show(config.as_deref()),
+        Command::Init(args) => node::init(args),
         Command::Run(args) => run::run(args),
         Command::RunParent => run::parent(),
         Command::Jobs(args) => jobs::run(&args),

@@ -6,6 +6,7 @@ mod args;
 mod dry_run;
 mod front;
 pub(super) mod image;
+mod init;
 mod journal;
 mod listeners;
 mod logging;
@@ -48,6 +49,7 @@ use tracing_appender::non_blocking::ErrorCounter;
 
 pub(super) use self::args::{NodeArgs, NodeFlags, explain, given_by_environment};
 pub(super) use self::dry_run::dry_run;
+pub(super) use self::init::{InitArgs, adapt_init_help, init};
 use self::listeners::{ClientServers, Listeners, RunningNode};
 use self::logging::Logging;
 use self::passed_listeners::PassedListeners;
@@ -134,6 +136,10 @@ async fn serve(
     let store = standalone_store(&args.options, args.eviction, OperatingSystem.memory_limit());
     let identity = args.identity.take().expect("the command line was checked").map_err(Failure::with(REFUSED))?;
     let mut host = args.options.host_settings(identity.clone());
+    // Before the listeners, whose admin socket would fail in a missing directory with a less helpful message.
+    if host.requires_init {
+        host.check_prepared(args.options.save.clone()).map_err(start_failure)?;
+    }
     let advertised = tokio::select! {
         biased;
         found = addresses::advertised(&args.options) => found.map_err(Failure::with(REFUSED))?,

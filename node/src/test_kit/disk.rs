@@ -183,6 +183,15 @@ impl Disk {
         content.files.extend(files.into_iter().map(|(name, bytes)| (directory.join(name), bytes)));
     }
 
+    pub(super) fn list(&self, directory: &Path) -> Vec<String> {
+        let content = self.0.lock();
+        content.files.keys().filter_map(|path| Some(path.strip_prefix(directory).ok()?.to_str()?.into())).collect()
+    }
+
+    pub(super) fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
+        self.0.lock().files.get(path).cloned().ok_or_else(|| io::ErrorKind::NotFound.into())
+    }
+
     /// Like [`open`](Self::open), for the directory with the saved values.
     pub(super) fn open_saved(&self, directory: &Path) -> io::Result<OpenDirectory> {
         self.0.lock().saved_in = Some(directory.into());
@@ -207,7 +216,7 @@ pub(super) struct OpenDirectory {
 
 impl StateDirectory for OpenDirectory {
     fn read(&self, name: &str) -> io::Result<Vec<u8>> {
-        self.disk.0.lock().files.get(&self.path.join(name)).cloned().ok_or_else(|| io::ErrorKind::NotFound.into())
+        self.disk.read(&self.path.join(name))
     }
 
     fn replace(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
@@ -236,8 +245,7 @@ impl OpenDirectory {
 
 impl SaveDirectory for OpenDirectory {
     fn list(&self) -> io::Result<Vec<String>> {
-        let content = self.disk.0.lock();
-        Ok(content.files.keys().filter_map(|path| Some(path.strip_prefix(&self.path).ok()?.to_str()?.into())).collect())
+        Ok(self.disk.list(&self.path))
     }
 
     fn read(&self, name: &str, bytes: &mut Vec<u8>) -> io::Result<()> {

@@ -312,8 +312,9 @@ impl Sim {
     }
 
     pub(super) fn replace_disk(&self, number: usize) {
-        let disk = &mut self.0.lock().slots[number].disk;
-        *disk = disk.replacement();
+        let slot = &mut self.0.lock().slots[number];
+        slot.disk = slot.disk.replacement();
+        slot.has_new_disk = true;
     }
 
     pub(super) fn disk(&self, number: usize) -> Disk {
@@ -341,6 +342,7 @@ impl Sim {
         self.note(format!("the saved files of n{number} are replaced with {:?}", files.keys()));
         let disk = self.0.lock().slots[number].disk.clone();
         disk.replace_saved_files(files);
+        self.0.lock().slots[number].has_new_disk = true;
     }
 
     /// Stops all tasks of a node until [`resume`](Self::resume), as a suspended virtual machine does.

@@ -115,6 +115,14 @@ impl System for SimulatedSystem {
         Ok(Box::new(self.disk.open_saved(directory)?))
     }
 
+    fn list_files(&self, directory: &Path) -> io::Result<Vec<String>> {
+        Ok(self.disk.list(directory))
+    }
+
+    fn read_file(&self, path: &Path) -> io::Result<Vec<u8>> {
+        self.disk.read(path)
+    }
+
     fn memory_limit(&self) -> Option<u64> {
         None
     }

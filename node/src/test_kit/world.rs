@@ -19,7 +19,7 @@ use super::addresses::{VPN_INTERFACE, VPN_NETWORK};
 use super::disk::Disk;
 use super::epoch::Epoch;
 use super::host::{Host, QUIET_STEP, STEP, Test, TestStatus};
-use super::incident::history::{History, Process};
+use super::incident::history::{History, Process, Volume};
 use super::incident::player::StageState;
 use super::incident::script::{Advertised, Cluster, Release, Script};
 use super::network::{Network, PORT};
@@ -67,6 +67,8 @@ pub(super) enum Request {
 pub(super) struct Slot {
     pub(super) app: App,
     pub(super) disk: Disk,
+    /// Whether an operator has to run `swimring init` before its next start with `--require-init`.
+    pub(super) has_new_disk: bool,
     pub(super) ahead_ms: Arc<AtomicI64>,
     /// By how many millionths its clocks run too fast.
     pub(super) drift_ppm: i32,
@@ -90,6 +92,7 @@ impl Slot {
         Self {
             app,
             disk: Disk::default(),
+            has_new_disk: true,
             ahead_ms: Arc::default(),
             drift_ppm: 0,
             is_paused: false,
@@ -388,6 +391,10 @@ impl World {
             ahead_ms: Arc::clone(&slot.ahead_ms),
         };
         let builder = self.listen(builder, number, vpn).simulated(Arc::new(system)).arcs_log2(ARCS_LOG2);
+        // The operator knows whether the volume is mounted, and tries again at the next start if the disk fails.
+        if builder.host.requires_init && slot.has_new_disk && slot.disk.volume() == Volume::Mounted {
+            slot.has_new_disk = builder.init().is_err();
+        }
         let app = Arc::clone(&slot.app);
         let shared = Arc::clone(&self.shared);
         let runtime = host.handle().clone();

@@ -17,7 +17,7 @@ mod owners;
 mod partitions;
 mod vpn;
 
-pub(crate) const NAMES: [&str; 16] = [
+pub(crate) const NAMES: [&str; 17] = [
     "partitions",
     "majority",
     "disks",
@@ -26,6 +26,7 @@ pub(crate) const NAMES: [&str; 16] = [
     "overlap-default",
     "overlap-majority",
     "overlap-synced",
+    "overlap-prepared",
     "moves-default",
     "moves-synced",
     "upgrades",
@@ -49,6 +50,7 @@ pub(crate) fn draw(profile: &str, seed: u64) -> Script {
         "overlap" if seed.is_multiple_of(2) => overlap::draw(&mut draft, Mode::AllSidesServe),
         "overlap" | "overlap-majority" => overlap::draw(&mut draft, Mode::Majority),
         "overlap-synced" => overlap::draw(&mut draft, Mode::Synced),
+        "overlap-prepared" => overlap::draw(&mut draft, Mode::Prepared),
         "overlap-default" => overlap::draw(&mut draft, Mode::AllSidesServe),
         "moves-default" => moves::draw(&mut draft, Mode::AllSidesServe),
         "moves-synced" => moves::draw(&mut draft, Mode::Synced),
@@ -88,6 +90,14 @@ enum Mode {
     Majority,
     /// The majority rule with `--save-sync`, and trouble with disks that leaves each write on one of them.
     Synced,
+    /// The same with `--require-init`. The trouble is always that volumes are mounted late.
+    Prepared,
+}
+
+impl Mode {
+    fn syncs(self) -> bool {
+        matches!(self, Self::Synced | Self::Prepared)
+    }
 }
 
 struct Draft {
@@ -199,6 +209,7 @@ mod tests {
             ("overlap-default", &["--weight"][..]),
             ("overlap-majority", &["queues", "drift=-9%", "drift=9.9%", "routed"]),
             ("overlap-synced", &["queues", "jobs"]),
+            ("overlap-prepared", &["--require-init", " unmounted", "values-unmounted"]),
             ("full-default", &["volatile-lru", "allkeys-lru", "pages"]),
             ("full-majority", &["queues", "--eviction"]),
             ("upgrades", &["older", "release=0.1.5", "release=0.1.6", "queues"]),

@@ -31,6 +31,9 @@ impl HostSettings {
         if !self.seeds.is_empty() || self.discover.is_some() {
             return Err(refusal("seeds"));
         }
+        if self.requires_init {
+            return Err(refusal("--require-init"));
+        }
         // These come first, because a node that listens on all addresses advertises one without being asked.
         require_loopback("listen", self.listen)?;
         require_loopback("listen-calls", self.calls_listen_address()?)?;

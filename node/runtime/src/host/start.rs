@@ -30,6 +30,7 @@ use crate::development::{self, ANY_PORT, Addresses, Registry};
 use crate::gossip::{self, GossipStart};
 use crate::log_event;
 use crate::majority::MajorityState;
+use crate::preparation::{Directories, Owner};
 use crate::service::{Entry, Services};
 use crate::spawning::spawn;
 use crate::state::{Found, State};
@@ -51,6 +52,7 @@ pub struct HostSettings {
     pub identity: IdentitySource,
     pub name: Option<Name>,
     pub state: Option<PathBuf>,
+    pub requires_init: bool,
     pub listen: SocketAddr,
     pub listen_calls: Option<SocketAddr>,
     pub advertise: Advertise,
@@ -121,6 +123,7 @@ impl HostSettings {
             identity,
             name: None,
             state: None,
+            requires_init: false,
             listen,
             listen_calls: None,
             advertise: Advertise::default(),
@@ -155,7 +158,9 @@ impl HostSettings {
     }
 
     /// Reads the identity, binds both ports, and opens the state directory. The settings have passed [`check`](Self::check).
-    pub async fn prepare(mut self) -> Result<Prepared, StartError> {
+    ///
+    /// `data` is the directory in which the node will save values.
+    pub async fn prepare(mut self, data: Option<PathBuf>) -> Result<Prepared, StartError> {
         metrics::describe();
         let arrival = self.arrive().await?;
         let identity = self.load_identity()?;
@@ -180,6 +185,10 @@ impl HostSettings {
             self.log.clone(),
         );
         let state_directory = self.state_directory(&identity)?;
+        if self.requires_init {
+            let owner = Owner { id: identity.id(), name: &identity.name };
+            Directories { state: state_directory.clone(), data }.check(self.system.as_ref(), Some(owner))?;
+        }
         let opened = open_state(&self.system, &state_directory, identity.id(), &self.log).await;
         let state = opened.map_err(|problem| self.explain_state_error(problem, &identity))?;
         let named = self.named_address().await?;
@@ -215,6 +224,25 @@ impl HostSettings {
     /// Reads the credentials as a start does.
     pub fn check_identity(&self) -> Result<(), StartError> {
         if self.is_for_development() { Ok(()) } else { self.load_identity().map(drop) }
+    }
+
+    /// The directories that a start would use. Reads the credentials only if the state directory depends on them.
+    pub fn directories(&self, data: Option<PathBuf>) -> Result<Directories, StartError> {
+        if self.is_for_development() {
+            return Err(development::refusal("prepared directories"));
+        }
+        let state = match &self.state {
+            Some(state) => std::path::absolute(state)?,
+            None => self.state_directory(&self.load_identity()?)?,
+        };
+        Ok(Directories { state, data })
+    }
+
+    /// Checks the directories as a start with `--require-init` does, as far as the credentials are at hand.
+    pub fn check_prepared(&self, data: Option<PathBuf>) -> Result<(), StartError> {
+        let identity = self.load_identity().ok();
+        let owner = identity.as_ref().map(|identity| Owner { id: identity.id(), name: &identity.name });
+        self.directories(data)?.check(self.system.as_ref(), owner)
     }
 
     fn load_identity(&self) -> Result<Identity, StartError> {

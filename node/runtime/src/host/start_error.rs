@@ -93,6 +93,26 @@ pub enum StartError {
         /// The cause.
         source: io::Error,
     },
+    /// The node requires prepared directories, and one is missing or empty.
+    #[error(
+        "{directory} is not prepared: mount its volume. Only if this node is new, or that disk was replaced, run \
+         `swimring init` with the node's options"
+    )]
+    #[non_exhaustive]
+    NotPrepared {
+        /// Which one, in words.
+        directory: String,
+    },
+    /// The node requires prepared directories, and they do not belong together, or not to this node.
+    #[error(
+        "{why}: mount the right volumes. To use a data directory here all the same, remove its file `prepared`, and run \
+         `swimring init` with the node's options"
+    )]
+    #[non_exhaustive]
+    WrongDirectory {
+        /// What does not match.
+        why: String,
+    },
     /// A tag, the zone or the weight breaks its limit.
     #[error(transparent)]
     Profile(#[from] InvalidProfile),

@@ -74,6 +74,7 @@ impl NodeOptions {
         let mut host = HostSettings {
             name: self.name.clone(),
             state: self.state.clone(),
+            requires_init: self.require_init,
             listen: self.listen,
             listen_calls: self.listen_calls,
             seeds: self.seed.concat(),

@@ -72,6 +72,9 @@ table! {
     /// ~/.local/state/swimring. It holds one node's boot counter, fencing token, peer addresses, vote and job records.
     /// A node that loses it recovers from the cluster, but a cluster with --majority stops if most nodes lose theirs
     state: Option<PathBuf> = path() { value: "DIR", kind: Path, scope: AllNodes }
+    /// Refuse to start unless `swimring init` has prepared the state and data directories, or a node has used them. Set
+    /// it wherever a volume can be mounted late: without it, the node takes an empty directory for a first start
+    require_init: bool = one(switch) { form: Switch, default: "false", scope: AllNodes }
     /// Development mode: form a cluster with the other development nodes of this user, project and program, on
     /// loopback. It needs no token, name, ports or seeds
     dev: bool = one(switch) { form: Switch, default: "false", scope: AllNodes }

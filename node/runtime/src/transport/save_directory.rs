@@ -100,13 +100,18 @@ impl SavedFiles {
     }
 }
 
+/// A missing directory has none.
+pub(super) fn list_files(directory: &Path) -> io::Result<Vec<String>> {
+    let files = match fs::read_dir(directory) {
+        Err(problem) if problem.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
+        files => files?,
+    };
+    files.map(|file| Ok(file?.file_name().to_string_lossy().into_owned())).collect()
+}
+
 impl SaveDirectory for SavedFiles {
     fn list(&self) -> io::Result<Vec<String>> {
-        let files = match fs::read_dir(&self.path) {
-            Err(problem) if problem.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
-            files => files?,
-        };
-        files.map(|file| Ok(file?.file_name().to_string_lossy().into_owned())).collect()
+        list_files(&self.path)
     }
 
     fn read(&self, name: &str, bytes: &mut Vec<u8>) -> io::Result<()> {

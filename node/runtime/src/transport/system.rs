@@ -19,7 +19,7 @@ use super::certs::random;
 use super::cgroup;
 use super::identity::{Identity, IdentityError};
 pub use super::save_directory::SaveDirectory;
-use super::save_directory::SavedFiles;
+use super::save_directory::{SavedFiles, list_files};
 pub use super::state_directory::StateDirectory;
 use super::state_directory::{Files, state_home};
 use super::token::Token;
@@ -175,6 +175,24 @@ pub trait System: Send + Sync + 'static {
     /// [`WouldBlock`](io::ErrorKind::WouldBlock) if another process has it open, or why it can never be used.
     fn saved(&self, directory: &Path) -> io::Result<Box<dyn SaveDirectory>> {
         Ok(Box::new(SavedFiles::open(directory)?))
+    }
+
+    /// The names of the files in a directory, which is neither created nor locked. A missing one has none.
+    ///
+    /// # Errors
+    /// If it cannot be read.
+    #[doc(hidden)]
+    fn list_files(&self, directory: &Path) -> io::Result<Vec<String>> {
+        list_files(directory)
+    }
+
+    /// Reads one of [these files](Self::list_files).
+    ///
+    /// # Errors
+    /// If it cannot be read.
+    #[doc(hidden)]
+    fn read_file(&self, path: &Path) -> io::Result<Vec<u8>> {
+        std::fs::read(path)
     }
 
     /// The most bytes of memory that the process may take, by its cgroup at the first call. `None`: it has no limit.

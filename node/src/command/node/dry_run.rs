@@ -16,7 +16,7 @@ use swimring_runtime::transport::socket_directory;
 
 use super::args::NodeArgs;
 use super::passed_listeners::Service;
-use super::{addresses, known_state_directory, listeners, passwords, start_failure, validation};
+use super::{addresses, init, known_state_directory, listeners, passwords, start_failure, validation};
 use crate::command::{Failure, REFUSED, WRONG_USAGE, client_runtime};
 
 const PRIVILEGED_PORTS: Range<u16> = 1..1_024;
@@ -25,9 +25,14 @@ const PRIVILEGED_PORTS: Range<u16> = 1..1_024;
 pub(in crate::command) fn dry_run(mut args: NodeArgs) -> Result<(), Failure> {
     validation::check(&args, &listeners::services(&args)).map_err(Failure::with(WRONG_USAGE))?;
     let mut state = args.options.state.clone();
-    if let Some(identity) = args.identity.take() {
-        let host = args.options.host_settings(identity.map_err(Failure::with(REFUSED))?);
-        host.check_identity().map_err(start_failure)?;
+    let has_credentials = args.identity.is_some();
+    if let Some(host) = init::host_settings(&mut args)? {
+        if has_credentials {
+            host.check_identity().map_err(start_failure)?;
+        }
+        if host.requires_init {
+            host.check_prepared(args.options.save.clone()).map_err(start_failure)?;
+        }
         state = known_state_directory(&host);
     }
     client_runtime()?.block_on(addresses::check_advertised(&args.options)).map_err(Failure::with(REFUSED))?;

@@ -10,6 +10,7 @@ pub(crate) const DESCRIPTIONS: &[(&str, &str)] = &[
     ("overlap-default", "Like `overlap`, always in the default mode"),
     ("overlap-majority", "Like `overlap`, always in majority mode, also with job queues and drifting clocks"),
     ("overlap-synced", "Like `overlap-majority`, with --save-sync, more power cuts, slow disks and late volumes"),
+    ("overlap-prepared", "Like `overlap-synced`, with --require-init, and with late volumes in every plan"),
     ("moves-default", "A join, leave or restart that moves stored data over slow links, mostly with faults meanwhile"),
     ("moves-synced", "Like `moves-default`, in majority mode with --save-sync"),
     ("upgrades", "An upgrade from 0.1.4, 0.1.5 or 0.1.6 that may stop halfway or be rolled back, mostly with faults"),

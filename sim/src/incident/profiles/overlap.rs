@@ -42,13 +42,13 @@ fn add_cluster_and_faults(draft: &mut Draft, mode: Mode) -> Vec<Kind> {
         }
         draft.add(line);
     }
-    let saves = draft.percent(40) || mode == Mode::Synced;
+    let saves = draft.percent(40) || mode.syncs();
     let mut generator = Generator { draft, nodes: (1..=count).collect(), mode, saves, has_spares: false };
     generator.add_options();
     let mut kinds = generator.add_workload();
     generator.add_faults();
     let has_node_without_rule = generator.add_node_without_rule();
-    if mode == Mode::Synced {
+    if mode.syncs() {
         generator.add_disk_trouble();
     }
     if mode != Mode::AllSidesServe {
@@ -74,7 +74,7 @@ fn add_queues(draft: &mut Draft, mode: Mode, kinds: &mut Vec<Kind>) {
     let possible: &[Kind] = match mode {
         Mode::AllSidesServe => return,
         Mode::Majority => &[Kind::Queue],
-        Mode::Synced => &[Kind::Queue, Kind::Job],
+        Mode::Synced | Mode::Prepared => &[Kind::Queue, Kind::Job],
     };
     if draft.percent(35) {
         kinds.push(draft.pick(possible));
@@ -114,7 +114,7 @@ pub(super) fn draw_upgrade(draft: &mut Draft) {
     let release = draft.vary(|draft| draft.pick(&[Release::Of014, Release::Of015, Release::Of015, Release::Of016]));
     draft.add(format!("nodes {count} release={}", release.word()));
     let mode = draft.pick(&[Mode::AllSidesServe, Mode::Majority, Mode::Synced, Mode::Synced]);
-    let saves = draft.percent(40) || mode == Mode::Synced;
+    let saves = draft.percent(40) || mode.syncs();
     let mut generator = Generator { draft, nodes: (1..=count).collect(), mode, saves, has_spares: false };
     generator.add_options();
     let mut kinds = generator.add_workload();
@@ -149,8 +149,11 @@ impl Generator<'_> {
         if self.saves {
             self.draft.add("options --save /values");
         }
-        if self.mode == Mode::Synced || self.mode == Mode::Majority && self.saves && self.draft.percent(40) {
+        if self.mode.syncs() || self.mode == Mode::Majority && self.saves && self.draft.percent(40) {
             self.draft.add("options --save-sync");
+        }
+        if self.mode == Mode::Prepared {
+            self.draft.add("options --require-init");
         }
         if self.draft.percent(20) {
             self.draft.add("options --copies 2");
@@ -213,7 +216,7 @@ impl Generator<'_> {
             57..64 => format!("leave {one}"),
             64..70 if !self.has_spares => self.add_new_nodes(at),
             70..75 if self.saves => format!("power-cut {}", if self.draft.percent(50) { Who::All } else { some }),
-            75..80 if self.mode == Mode::Synced => {
+            75..80 if self.mode.syncs() => {
                 format!("power-cut {}", who(&order[..self.draft.between(2, order.len())]))
             }
             75..78 => {

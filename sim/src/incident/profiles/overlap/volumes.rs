@@ -1,7 +1,7 @@
 //! Slow disks, late volumes, restored snapshots and mistaken commands, beside the other faults of a plan.
 
 use super::{Generator, TIMEOUTS_MS};
-use crate::incident::profiles::who;
+use crate::incident::profiles::{Mode, who};
 use crate::incident::script::words::time;
 
 impl Generator<'_> {
@@ -12,6 +12,7 @@ impl Generator<'_> {
         let at = time(self.draft.seconds(1, 20));
         let order = self.draft.shuffled(&self.nodes);
         match self.draft.between(0, 99) {
+            _ if self.mode == Mode::Prepared => self.add_late_volumes(&at, &order),
             0..30 => self.add_late_volumes(&at, &order),
             30..50 => self.add_snapshot(&at, &order),
             50..60 => self.add_early_resume(&at, &order),
