@@ -90,7 +90,7 @@ impl<'a> Circumstances<'a> {
                 .iter()
                 .filter_map(|episode| limits::second_cluster(history, settings, episode))
                 .collect(),
-            interim_clusters: interim_clusters(history, &episodes),
+            interim_clusters: if settings.requires_init { Vec::new() } else { interim_clusters(history, &episodes) },
             rollbacks: Vec::new(),
             returns_of_voters: Vec::new(),
             episodes,

@@ -48,6 +48,9 @@ impl<'a> Inquiry<'a> {
 /// Majority mode.
 impl Inquiry<'_> {
     fn of_late_volumes(&self) -> Option<KnownFault> {
+        if self.run.settings.requires_init {
+            return None;
+        }
         if self.is_due_to_interim_cluster() {
             return Some(KnownFault::EmptyVolumesFoundASecondCluster);
         }
