@@ -68,7 +68,7 @@ described! {
         StatusTells: "if a value is lost or unreachable, `status` says so",
         LossIsCounted: "the nodes count each key that has lost a write in a merge",
         NoFalseLoss: "they count none without a conflict",
-        NoFalseAlarm: "a node sets files aside only after spoilt files, a second cluster or an operator's command",
+        NoFalseAlarm: "a node sets files aside only after spoilt files, a second cluster, a move or an operator's command",
         OneSideServes: "under the majority rule, at most one side acknowledges operations",
         OneOwner: "under the majority rule, at most one node serves a key for a service, a router or the front door",
         MinorityRefuses: "a minority ends operations as not executed",

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use super::circumstances::Circumstances;
 use crate::incident::findings::{Findings, Property};
-use crate::incident::history::{NEVER, Period, SetAside, Snapshot, overlap};
-use crate::incident::script::{Command, DiskAction};
+use crate::incident::history::{NEVER, Period, PlayedStep, SetAside, Snapshot, overlap};
+use crate::incident::script::{Command, DiskAction, ProcessAction};
 
 /// From each restored disk and each command that may lose writes, to the end of the episode in which it takes effect.
 pub(super) fn periods(run: &Circumstances<'_>) -> Vec<Period> {
@@ -57,4 +57,11 @@ fn has_cause(run: &Circumstances<'_>, files: &SetAside) -> bool {
         || run.has_second_cluster(&away)
         || run.has_interim_cluster(&away)
         || spoilt.any(|period| overlap(&period, &away))
+        || has_moved(run, files.node, files.time.start)
+}
+
+/// A node that comes from the other cluster must not use the files that it had there.
+fn has_moved(run: &Circumstances<'_>, node: usize, before: Duration) -> bool {
+    let is_move = |step: &&PlayedStep| step.text.starts_with(ProcessAction::Move.word()) && step.nodes.contains(&node);
+    run.history.steps.iter().filter(is_move).flat_map(|step| &step.periods).any(|period| period.start <= before)
 }
