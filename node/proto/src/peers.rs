@@ -447,6 +447,9 @@ impl Peers {
         let first = held.is_empty();
         held.push(id);
         self.conns.insert(id, conn);
+        if first {
+            self.begin_dials_afresh(now, peer);
+        }
         let there = Instance { node: peer.id, life: hello.process_id };
         self.awaited.end(peer, Some(there), Unsent::Replaced);
         if let Some(Target::Peer(wanted, _)) = dialled {
@@ -523,10 +526,33 @@ impl Peers {
                 self.handle_closed(conn);
             }
         }
-        let stale: Vec<Target> = self.failures.keys().filter(|target| is_to(**target, peer)).copied().collect();
-        for target in stale {
-            self.failures.remove(&target);
-            self.waits.cancel(Wait::Retry(target));
+        self.forget_failures(peer);
+    }
+
+    /// Returns the targets that had failed.
+    fn forget_failures(&mut self, peer: Peer) -> Vec<Target> {
+        let failed: Vec<Target> = self.failures.keys().filter(|target| is_to(**target, peer)).copied().collect();
+        for target in &failed {
+            self.failures.remove(target);
+            self.waits.cancel(Wait::Retry(*target));
+        }
+        failed
+    }
+
+    /// A peer whose dials have failed is back, and may ask at once to have its ports tested. Neither the wait after those
+    /// failures nor a dial from the time of its absence may fail that test.
+    fn begin_dials_afresh(&mut self, now: Instant, peer: Peer) {
+        for target in self.forget_failures(peer) {
+            if let Some(dial) = self.dialling.get(&target).copied() {
+                self.restart_dial(now, dial);
+            }
+        }
+    }
+
+    fn restart_dial(&mut self, now: Instant, dial: DialId) {
+        if let Some(Dial { target, .. }) = self.end_dial(dial) {
+            self.commands.push_back(Command::Abort { dial });
+            self.dial(now, target);
         }
     }
 

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use swimring_membership::Instant;
 
 use super::Peers;
-use super::interface::{Command, Goodbye};
+use super::interface::Goodbye;
 
 impl Peers {
     /// Changes the gossip address at which other nodes reach this process. They know its connections by the old address,
@@ -19,11 +19,7 @@ impl Peers {
             self.close_one(conn, Goodbye::Gone);
         }
         for dial in self.dials.keys().copied().collect::<Vec<_>>() {
-            let target = self.end_dial(dial).map(|dial| dial.target);
-            self.commands.push_back(Command::Abort { dial });
-            if let Some(target) = target {
-                self.dial(now, target);
-            }
+            self.restart_dial(now, dial);
         }
     }
 }

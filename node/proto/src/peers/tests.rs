@@ -472,3 +472,24 @@ fn a_dial_without_a_timeout_breaks_an_invariant() {
     low.timers.cancel(Timer::Dial(dial));
     while low.poll_event().is_some() {}
 }
+
+#[test]
+fn a_peer_that_is_back_is_dialled_without_the_wait_and_the_dial_from_its_absence() {
+    let now = Instant::ORIGIN;
+    for is_retrying in [false, true] {
+        let mut low = peers(1);
+        _ = low.route(now, target(2));
+        let failed = dialled(&mut low);
+        low.handle_dial_failed(now, failed, "no answer".into());
+        let now = if is_retrying { now + PeersConfig::default().retry_max } else { now };
+        low.handle_timeout(now);
+        let retry = (low.route(now, target(2)) == Route::Dialling).then(|| dialled(&mut low));
+        assert_eq!(retry.is_some(), is_retrying);
+        low.handle_accepted(now, ConnId(1), &hello(2, 2));
+        if let Some(dial) = retry {
+            assert_eq!(low.poll_command(), Some(Command::Abort { dial }));
+        }
+        assert_eq!(low.dial_anew(now, target(2)), Route::Dialling);
+        dialled(&mut low);
+    }
+}
