@@ -90,7 +90,7 @@ properties! {
     B4 "What a process remembers about its callers is bounded, and is forgotten in time."
     B5 "Members that are gone disappear from every view in time."
     H1 "No address is dialled, and no node reached, more often than the backoff allows."
-    H2 "After a failed dial a node waits before it dials again, and longer after each further failure."
+    H2 "After a failed dial a node waits before it dials again, and longer after each further failure, unless the peer connects meanwhile."
     P1 "When the run ends, two nodes keep no duplicate gossip connections."
     P2 "A process connects neither to itself nor to strangers, disconnects faulty peers, and accepts no connection while it shuts down."
     P4 "Everything that waits for a connection waits for an event that will come, such as the end of a dial."

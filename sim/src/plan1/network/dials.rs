@@ -30,6 +30,8 @@ struct Dialled {
     /// Recent successful dials by address.
     reached: OrderedMap<SocketAddr, VecDeque<Instant>>,
     in_flight: BTreeSet<DialId>,
+    /// The peers to which it has a connection.
+    connected: BTreeSet<Peer>,
     /// Failures in a row by target.
     failures: OrderedMap<Target, u32>,
     /// When the process last reset the failures of a peer.
@@ -91,6 +93,17 @@ impl Dials {
         dialled.forgotten.insert(of, now);
         dialled.failures.retain(|target, _| !matches!(target, Target::Peer(peer, _) if *peer == of));
         dialled.waits.retain(|(address, who), _| *who != Some(of.id) || address.ip() != of.address.ip());
+    }
+
+    /// The first connection to a peer ends the retry delays for it.
+    pub(crate) fn connect(&mut self, now: Instant, process: Process, class: Class, peer: Peer) {
+        if self.of(process, class).connected.insert(peer) {
+            self.forget(now, process, class, peer);
+        }
+    }
+
+    pub(crate) fn disconnect(&mut self, process: Process, class: Class, peer: Peer) {
+        self.of(process, class).connected.remove(&peer);
     }
 
     /// Whether a process has no connection, or had none at some time within the last minute.

@@ -152,9 +152,13 @@ impl World {
     pub(crate) fn watch_waits(&mut self, index: usize, class: Class, event: &PeersEvent) {
         let process = self.hosts[index].process();
         match event {
-            PeersEvent::Up { dialled: Some(target), .. } => {
-                self.dials.failures(process, class, *target, true);
+            PeersEvent::Up { peer, dialled, .. } => {
+                self.dials.connect(self.now, process, class, *peer);
+                if let Some(target) = dialled {
+                    self.dials.failures(process, class, *target, true);
+                }
             }
+            PeersEvent::Down { peer, .. } => self.dials.disconnect(process, class, *peer),
             PeersEvent::Failed { target, .. } if self.dials.forgets(self.now, process, class, *target) => {}
             PeersEvent::Failed { target, wait, .. } => {
                 let failures = self.dials.failures(process, class, *target, false);
