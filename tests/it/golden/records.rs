@@ -87,13 +87,15 @@ fn member(name: &str, now: Instant) -> Membership {
 fn a_record_ends_with_the_formats_that_its_node_understands() {
     let record = member("a", Instant::from_millis(1_000)).record().clone();
     let of_first_release = "016101000100007f000001fb0a1f007f000001fb0b1f00010000";
-    assert_eq!(hex(record.bytes()), format!("{of_first_release}fbffff"));
+    assert_eq!(hex(record.bytes()), format!("{of_first_release}fcffff0100"));
     assert!(record.formats().contains(Formats::RELAYED_PACKETS));
     let cluster = Name::new("test").expect("the name is valid");
     let earlier = Record::parse(&cluster, bytes(of_first_release)).expect("the record is valid");
     assert_eq!(earlier.formats(), Formats::default());
     let of_0_1_5 = Record::parse(&cluster, bytes(&format!("{of_first_release}fbff7f"))).expect("the record is valid");
     assert!(of_0_1_5.formats().contains(Formats::QUEUES) && !of_0_1_5.formats().contains(Formats::PATCHES));
+    let of_0_1_6 = Record::parse(&cluster, bytes(&format!("{of_first_release}fbffff"))).expect("the record is valid");
+    assert!(of_0_1_6.formats().contains(Formats::PATCHES) && !of_0_1_6.formats().contains(Formats::CLUSTER_IDS));
     let all =
         Record::parse(&cluster, bytes(&format!("{of_first_release}fdffffffffffffffff"))).expect("the record is valid");
     assert!(all.formats().contains(Formats::OWN), "bits of later releases are ignored");
@@ -137,7 +139,7 @@ fn offers_follow_the_formats() {
         offers.services_only_weight = Some(3);
         offers.work = vec![WorkOffer::new(OfferId::of("foobar"), 16, true)];
     });
-    let without_offers = "016101010100007f000001fb0a1f007f000001fb0b1f00010000fbffff";
+    let without_offers = "016101010100007f000001fb0a1f007f000001fb0b1f00010000fcffff0100";
     let pinned = format!("{without_offers}0101e40c292c010301bf9cf9681001");
     assert_eq!(hex(member.record().bytes()), pinned);
     let cluster = Name::new("test").expect("the name is valid");
@@ -168,7 +170,7 @@ fn commitments_follow_the_impairment() {
     commitments.stops_tasks = true;
     member.announce(now, Phase::Joining, None, commitments);
     assert_eq!(member.record().commitments(), commitments);
-    assert!(hex(member.record().bytes()).ends_with("fbffff000000000100"));
+    assert!(hex(member.record().bytes()).ends_with("fcffff0100000000000100"));
 }
 
 #[test]
@@ -183,7 +185,7 @@ fn the_lease_and_the_stage_of_a_shutdown_follow_the_commitments_of_0_1_5() {
         commitments.stop_stage = stage;
         member.announce(now, Phase::Ready, None, commitments);
         assert_eq!(member.record().commitments(), commitments);
-        assert!(hex(member.record().bytes()).ends_with(&format!("fbffff000000000001fbd007{bytes}")));
+        assert!(hex(member.record().bytes()).ends_with(&format!("fcffff0100000000000001fbd007{bytes}")));
     }
 }
 
