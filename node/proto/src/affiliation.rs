@@ -26,10 +26,14 @@ mod admission;
 mod introduction;
 mod refusals;
 mod seeds;
+#[cfg(test)]
+mod tests;
 
 /// How long a node with new seeds waits for them before it returns to the members that it remembers. New nodes wait as
 /// long for silent seeds.
 const NEW_SEEDS_AWAITED_FOR: Duration = Duration::from_secs(30);
+/// How long a node that starts refuses other clusters that have it as a seed, so that its own seeds can answer first.
+const OWN_SEEDS_PREFERRED_FOR: Duration = Duration::from_secs(2);
 
 /// What a node has to remember of its cluster across restarts.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -37,7 +41,11 @@ const NEW_SEEDS_AWAITED_FOR: Duration = Duration::from_secs(30);
 pub struct Memory {
     /// `None`: the node has never been a member.
     id: Option<ClusterId>,
-    /// The seeds that it had in that cluster, as they were written, without its own.
+    /// Whether that cluster has ever had a value.
+    has_values: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    label: Option<Label>,
+    /// The seeds that it had in that cluster, as they were written.
     seeds: Vec<String>,
     /// The cluster from which it has last moved away.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -52,6 +60,7 @@ pub struct Start {
     pub memory: Option<Memory>,
     /// Whether the last process knew other members.
     pub had_members: bool,
+    pub files: Files,
     pub label: Option<Name>,
     /// Those of `--seed`.
     pub fixed_seeds: Vec<String>,
@@ -59,6 +68,16 @@ pub struct Start {
     pub discovers_seeds: bool,
     /// The identity of a cluster that this process founds.
     pub own_founding: ClusterId,
+}
+
+/// What a process has found in its data directory.
+#[derive(Copy, Clone, PartialEq, Eq, Debug)]
+#[expect(clippy::exhaustive_enums, reason = "only the packages of Swimring use it")]
+pub enum Files {
+    /// It saves no values.
+    Unused,
+    WithoutValues,
+    WithValues,
 }
 
 /// Whether the votes, job records and values that a node has stored belong to its present cluster.
@@ -84,6 +103,12 @@ struct Acquaintance {
 #[derive(Debug)]
 pub(crate) struct Affiliation {
     standing: Standing,
+    /// Whether its cluster has ever had a value.
+    has_values: bool,
+    /// It has lost its state directory but not its files, so these may be of a cluster that has yet to return.
+    has_values_of_unknown_origin: bool,
+    /// It has no seeds, and has never met a member, so nothing ties it to any cluster.
+    is_unattached: bool,
     label: Option<Label>,
     memory: Memory,
     seeds: Seeds,
@@ -91,6 +116,7 @@ pub(crate) struct Affiliation {
     own_founding: ClusterId,
     /// Until when a displaced node admits only its seeds.
     awaits_seeds_until: Instant,
+    prefers_seeds_until: Instant,
     acquaintances: OrderedMap<ConnId, Acquaintance>,
     refusals: Refusals,
     /// Whether the remembered addresses are those of another cluster, and the driver has not heard that yet.
@@ -100,7 +126,7 @@ pub(crate) struct Affiliation {
 
 impl Affiliation {
     pub(crate) fn new(now: Instant, start: Start) -> Self {
-        let Start { memory, had_members, label, fixed_seeds, discovers_seeds, own_founding } = start;
+        let Start { memory, had_members, files, label, fixed_seeds, discovers_seeds, own_founding } = start;
         let has_seeds = discovers_seeds || !fixed_seeds.is_empty();
         let standing = match &memory {
             None => Standing::Unknown,
@@ -111,16 +137,25 @@ impl Affiliation {
                 if has_new_seeds { Standing::Displaced(*id) } else { Standing::Returning(*id) }
             }
         };
+        let memory = memory.unwrap_or_default();
+        let label = label.map(Label);
+        let is_displaced = matches!(standing, Standing::Displaced(_));
+        let has_other_label = memory.label.as_ref().zip(label.as_ref()).is_some_and(|(before, now)| before != now);
         // A list of running machines changes by itself, so new entries do not mean that an operator has moved the node.
-        let may_have_moved = matches!(standing, Standing::Displaced(_)) && !discovers_seeds;
+        let may_have_moved = is_displaced && (!discovers_seeds || has_other_label);
+        let leaves_values_behind = is_displaced && (files == Files::WithoutValues || has_other_label);
         Self {
             standing,
-            label: label.map(Label),
-            memory: memory.unwrap_or_default(),
+            has_values: memory.has_values && !leaves_values_behind,
+            has_values_of_unknown_origin: standing == Standing::New && files == Files::WithValues,
+            is_unattached: standing == Standing::New && !has_seeds,
+            label,
+            memory,
             seeds: Seeds::new(discovers_seeds),
             past: if may_have_moved { Past::InDoubt } else { Past::Kept },
             own_founding,
             awaits_seeds_until: now + NEW_SEEDS_AWAITED_FOR,
+            prefers_seeds_until: if has_seeds { now + OWN_SEEDS_PREFERRED_FOR } else { now },
             acquaintances: OrderedMap::new(),
             refusals: Refusals::default(),
             has_obsolete_contacts: false,
@@ -132,6 +167,7 @@ impl Affiliation {
     pub(crate) fn introduction(&self, addresses: &[SocketAddr]) -> Introduction {
         Introduction {
             standing: self.standing,
+            has_values: self.has_values,
             label: self.presented_label(),
             seeds_digest: self.seeds.digest(),
             follows_seed: self.follows_seed_to(addresses),
@@ -150,6 +186,10 @@ impl Affiliation {
 
     /// A node that has a cluster to lose relies only on a lookup from after it has met the stranger.
     fn follows_seed_to(&self, addresses: &[SocketAddr]) -> bool {
+        // A founder that has lost its state has no other way back.
+        if self.is_unattached {
+            return true;
+        }
         addresses.iter().any(|address| match self.standing {
             Standing::Unknown | Standing::New | Standing::Displaced(_) => self.seeds.contains(*address),
             Standing::Returning(_) | Standing::Stray(_) | Standing::Member(_) => self.seeds.is_confirmed(*address),
@@ -176,29 +216,31 @@ impl Affiliation {
     pub(crate) fn handle_admitted(&mut self, conn: ConnId, meeting: Meeting) {
         self.seeds.note_admitted(&meeting.addresses);
         self.refusals.forget(&meeting.addresses);
-        let standing = meeting.introduction.standing;
+        self.is_unattached = false;
+        let cluster = meeting.introduction.affiliated();
         let acquaintance = Acquaintance { addresses: meeting.addresses, introduction: meeting.introduction };
         self.acquaintances.insert(conn, acquaintance);
-        if let Some(id) = standing.joined_cluster() {
-            self.meet_cluster(id);
+        if let Some(cluster) = cluster {
+            self.meet_cluster(cluster);
         }
         self.tell_acquaintances();
     }
 
-    /// A peer has become a member of a cluster, or its cluster has merged with an older one.
-    pub(crate) fn handle_message(&mut self, conn: ConnId, Affiliated { id }: Affiliated) {
+    /// A peer has become a member of a cluster, or its cluster has merged with another one, or has got its first value.
+    pub(crate) fn handle_message(&mut self, conn: ConnId, cluster: Affiliated) {
         let Some(sender) = self.acquaintances.get_mut(&conn) else { return };
-        sender.introduction.standing = sender.introduction.standing.after_joining(id);
-        self.meet_cluster(id);
+        sender.introduction.note(cluster);
+        self.meet_cluster(cluster);
         self.tell_acquaintances();
     }
 
     /// Membership has joined a cluster, or founded one.
     pub(crate) fn handle_joined(&mut self) {
         if self.standing.joined_cluster().is_none() {
-            let of_peers = self.acquaintances.values().map(|peer| peer.introduction.standing);
-            let remembered = of_peers.chain([self.standing]).filter_map(Standing::claim_to_founding).min();
-            self.meet_cluster(remembered.map_or(self.own_founding, |(_, id)| id));
+            let of_peers = self.acquaintances.values().filter_map(|peer| peer.introduction.claim());
+            let remembered = of_peers.chain(self.introduction(&[]).claim()).min();
+            let founded = Affiliated { id: self.own_founding, has_values: false };
+            self.meet_cluster(remembered.map_or(founded, Affiliated::from));
             self.tell_acquaintances();
         }
         if self.past == Past::InDoubt {
@@ -207,13 +249,29 @@ impl Affiliation {
         }
     }
 
-    /// A node that has not joined a cluster yet enters this one. Two clusters merge under the older identity.
-    fn meet_cluster(&mut self, id: ClusterId) {
+    /// The node's store has a value.
+    pub(crate) fn handle_stored_value(&mut self) {
+        self.has_values |= !self.has_values_of_unknown_origin;
+        self.tell_acquaintances();
+    }
+
+    /// A node that has not joined a cluster yet enters this one. Two clusters merge.
+    fn meet_cluster(&mut self, cluster: Affiliated) {
+        let id = cluster.id;
+        let merged_with = |own| cluster.merged_id(Affiliated { id: own, has_values: self.has_values });
         self.standing = match self.standing {
-            Standing::Member(own) => Standing::Member(own.min(id)),
-            Standing::Stray(own) => Standing::Stray(own.min(id)),
+            Standing::Member(own) => Standing::Member(merged_with(own)),
+            Standing::Stray(own) => Standing::Stray(merged_with(own)),
             Standing::Displaced(_) if !self.acquaintances.is_empty() && !self.has_met_seed() => Standing::Stray(id),
-            Standing::Displaced(_) => {
+            // These are new seeds for its cluster, which have started on empty directories.
+            Standing::Displaced(own) if self.has_values && !cluster.has_values => {
+                self.past = Past::Kept;
+                Standing::Member(own)
+            }
+            Standing::Displaced(own) => {
+                if own != id {
+                    self.memory.left = Some(own);
+                }
                 self.has_obsolete_contacts = true;
                 Standing::Member(id)
             }
@@ -223,6 +281,7 @@ impl Affiliation {
             }
             Standing::Unknown | Standing::New => Standing::Member(id),
         };
+        self.has_values |= cluster.has_values;
         self.end_straying_if_seeds_agree();
     }
 
@@ -243,11 +302,12 @@ impl Affiliation {
 
     fn tell_acquaintances(&mut self) {
         let Some(id) = self.standing.joined_cluster() else { return };
-        for (conn, peer) in self.acquaintances.iter_mut() {
-            let theirs = &mut peer.introduction.standing;
-            if theirs.joined_cluster() != Some(id) {
-                *theirs = theirs.after_joining(id);
-                self.outbox.push_back((*conn, Affiliated { id }));
+        let cluster = Affiliated { id, has_values: self.has_values };
+        let knows_identities = |peer: &Acquaintance| peer.introduction != Introduction::default();
+        for (conn, peer) in self.acquaintances.iter_mut().filter(|(_, peer)| knows_identities(peer)) {
+            if peer.introduction.affiliated() != Some(cluster) {
+                peer.introduction.note(cluster);
+                self.outbox.push_back((*conn, cluster));
             }
         }
     }
@@ -277,18 +337,16 @@ impl Affiliation {
     /// What the next process has to know, if that has changed. To be called once the node has joined.
     pub(crate) fn poll_unstored(&mut self) -> Option<Memory> {
         let Standing::Member(id) = self.standing else { return None };
-        let seeds = self.seeds.names_to_remember().unwrap_or(&self.memory.seeds);
-        if self.memory.id == Some(id) && self.memory.seeds == seeds {
+        let stored = &self.memory;
+        let new_seeds = self.seeds.poll_names().filter(|names| *names != stored.seeds);
+        let is_same_cluster =
+            stored.id == Some(id) && stored.has_values == self.has_values && stored.label == self.label;
+        if is_same_cluster && new_seeds.is_none() {
             return None;
         }
-        self.memory = Memory { id: Some(id), seeds: seeds.to_vec(), left: self.left() };
+        let seeds = new_seeds.unwrap_or(&stored.seeds).to_vec();
+        self.memory = Memory { id: Some(id), has_values: self.has_values, label: self.label.clone(), seeds, ..*stored };
         Some(self.memory.clone())
-    }
-
-    /// The cluster from which this node has moved away.
-    fn left(&self) -> Option<ClusterId> {
-        let has_just_moved = self.past == Past::Abandoned && self.memory.id != self.standing.cluster();
-        if has_just_moved { self.memory.id } else { self.memory.left }
     }
 
     /// Whether the driver should look the seeds up now.

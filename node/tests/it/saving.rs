@@ -133,6 +133,18 @@ fn a_killed_cluster_waits_for_its_nodes_and_then_serves_its_values() {
 }
 
 #[test]
+fn a_cluster_keeps_its_values_when_an_empty_node_becomes_its_only_seed() {
+    let testbed = Testbed::new();
+    for node in &mut filled(&testbed) {
+        node.stop();
+    }
+    let seed = start(&testbed, "delta", &[]);
+    let [a, b, c] = ["alpha", "bravo", "charlie"].map(|name| start(&testbed, name, &[&seed]));
+    wait_for_agreement(&[&a, &b, &c, &seed], 4);
+    assert_filled(&a);
+}
+
+#[test]
 #[ignore = "slow"]
 fn an_operator_resumes_without_the_missing_nodes() {
     let testbed = Testbed::new();

@@ -164,6 +164,8 @@ struct Held {
     cork: Option<Cork>,
     /// What the voters were last told.
     status: StoreStatus,
+    /// Whether the node knows that its cluster is in use.
+    has_reported_value: bool,
     estimator: Estimator,
 }
 
@@ -390,7 +392,10 @@ impl Store {
         if held.replica.as_ref().is_some_and(Replica::follows_epochs) {
             self.tell_voters(&mut held);
         }
-        let Held { replica: Some(replica), planned, cork, .. } = &mut *held else { return };
+        let Held { replica: Some(replica), planned, cork, has_reported_value, .. } = &mut *held else { return };
+        if !*has_reported_value && !replica.stored.entries.is_empty() {
+            *has_reported_value = self.calls().is_some_and(|calls| calls.report_stored_value());
+        }
         while let Some(caller) = replica.poll_doubted() {
             caller.raise();
         }

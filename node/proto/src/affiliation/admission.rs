@@ -65,6 +65,9 @@ impl Affiliation {
         if !is_at_own_seed && !follows_seed {
             return Err(Objection::Stranger);
         }
+        if !is_at_own_seed && theirs.joined_cluster().is_some() && self.prefers_own_seeds(now) {
+            return Err(Objection::Stranger);
+        }
         self.judge_other_cluster(meeting, is_at_own_seed)
     }
 
@@ -79,9 +82,14 @@ impl Affiliation {
 
     /// The earlier cluster of a node that was moved must not win it back. Nor must that of a copy with its own label.
     fn admits_only_seeds(&self, now: Instant, introduction: &Introduction) -> bool {
-        let lacks_label = self.label.is_some() && introduction.label.is_none();
+        let lacks_label = self.label.is_some() && !introduction.label.as_ref().is_some_and(|theirs| theirs.is_own);
         matches!(self.standing, Standing::Displaced(_))
             && (now < self.awaits_seeds_until || self.has_met_seed() || lacks_label)
+    }
+
+    /// A node may have got the address of another cluster's seed, whose members dial it as soon as it starts.
+    fn prefers_own_seeds(&self, now: Instant) -> bool {
+        now < self.prefers_seeds_until && !self.seeds.are_only_this_node()
     }
 
     /// A seed of one end leads to the other, which is in another cluster or in none. That lets a joiner in, and merges two
@@ -91,7 +99,7 @@ impl Affiliation {
         if self.standing.is_stray() || theirs.is_stray() {
             return Err(Objection::Stray);
         }
-        if !is_at_own_seed && self.left().is_some_and(|left| theirs.cluster() == Some(left)) {
+        if !is_at_own_seed && self.memory.left.is_some_and(|left| theirs.cluster() == Some(left)) {
             return Err(Objection::Moved);
         }
         let would_merge = self.standing.joined_cluster().is_some() && theirs.joined_cluster().is_some();

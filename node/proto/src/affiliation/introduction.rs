@@ -89,11 +89,6 @@ impl Standing {
     pub(super) fn after_joining(self, id: ClusterId) -> Self {
         if self.is_stray() { Self::Stray(id) } else { Self::Member(id) }
     }
-
-    /// Joiners that meet no member continue the cluster with the lowest claim. That of a displaced node ranks last.
-    pub(super) fn claim_to_founding(self) -> Option<(bool, ClusterId)> {
-        self.cluster().map(|id| (matches!(self, Self::Displaced(_)), id))
-    }
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -107,6 +102,8 @@ pub(super) struct Presented {
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Introduction {
     pub(super) standing: Standing,
+    /// Whether its cluster has ever had a value.
+    pub(super) has_values: bool,
     pub(super) label: Option<Presented>,
     /// Equal for equal sets of seed addresses. `None`: it has no seeds.
     pub(super) seeds_digest: Option<u64>,
@@ -114,13 +111,50 @@ pub struct Introduction {
     pub(super) follows_seed: bool,
 }
 
+impl Introduction {
+    /// The cluster that the node has joined.
+    pub(super) fn affiliated(&self) -> Option<Affiliated> {
+        self.standing.joined_cluster().map(|id| Affiliated { id, has_values: self.has_values })
+    }
+
+    pub(super) fn note(&mut self, Affiliated { id, has_values }: Affiliated) {
+        self.standing = self.standing.after_joining(id);
+        self.has_values = has_values;
+    }
+
+    pub(super) fn claim(&self) -> Option<Claim> {
+        let is_displaced = matches!(self.standing, Standing::Displaced(_));
+        self.standing.cluster().map(|id| Claim { is_empty: !self.has_values, is_displaced, id })
+    }
+}
+
+/// A cluster that a joiner remembers. Joiners that meet no member continue the one with the lowest claim.
+#[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) struct Claim {
+    is_empty: bool,
+    is_displaced: bool,
+    id: ClusterId,
+}
+
+impl From<Claim> for Affiliated {
+    fn from(claim: Claim) -> Self {
+        Self { id: claim.id, has_values: !claim.is_empty }
+    }
+}
+
 /// "I am a member of this cluster now." Releases that do not know this kind skip it.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Affiliated {
     pub(super) id: ClusterId,
+    pub(super) has_values: bool,
 }
 
 impl Affiliated {
+    /// The identity under which two clusters merge: that of the only one with values, or else the older one.
+    pub(super) fn merged_id(self, other: Self) -> ClusterId {
+        std::cmp::min_by_key(self, other, |cluster| (!cluster.has_values, cluster.id)).id
+    }
+
     pub(crate) fn encode(&self) -> Vec<u8> {
         envelope::encode(AFFILIATED, self)
     }

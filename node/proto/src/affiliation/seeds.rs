@@ -14,7 +14,7 @@ use swimring_membership::ordered::{OrderedMap, OrderedSet};
 pub struct Lookup {
     /// `None` while some answers are outstanding.
     pub began: Option<Instant>,
-    /// The seeds as they are written, without those that stand for this node.
+    /// The seeds as they are written. Discovered ones that stand for this node are left out, because any cluster lists them.
     pub names: Vec<String>,
     /// The last known addresses of all seeds.
     pub addresses: OrderedSet<SocketAddr>,
@@ -32,6 +32,7 @@ pub(super) struct Seeds {
     /// The seeds at which a stranger has answered.
     strangers: OrderedMap<SocketAddr, Stranger>,
     wants_lookup: bool,
+    has_unpolled_names: bool,
 }
 
 #[derive(Copy, Clone, Debug)]
@@ -49,6 +50,7 @@ impl Seeds {
             digest: None,
             strangers: OrderedMap::new(),
             wants_lookup: false,
+            has_unpolled_names: false,
         }
     }
 
@@ -65,6 +67,7 @@ impl Seeds {
             }
         }
         self.digest = digest_of(&lookup.addresses);
+        self.has_unpolled_names = !lookup.names.is_empty();
         self.last = lookup;
         confirmed
     }
@@ -124,21 +127,18 @@ impl Seeds {
     }
 
     pub(super) fn are_only_this_node(&self) -> bool {
-        !self.are_discovered && self.name_no_other_node()
+        let Lookup { names, addresses, own, .. } = &self.last;
+        !self.are_discovered && names.len() == 1 && addresses.iter().eq(own)
     }
 
     /// Whether the discovery has failed, or lists no other node.
     pub(super) fn have_failed_to_appear(&self) -> bool {
-        self.are_discovered && self.name_no_other_node()
-    }
-
-    fn name_no_other_node(&self) -> bool {
         self.last.began.is_some() && self.last.names.is_empty()
     }
 
-    /// `None` while they are not known.
-    pub(super) fn names_to_remember(&self) -> Option<&[String]> {
-        (!self.last.names.is_empty() || self.are_only_this_node()).then_some(&self.last.names)
+    /// The names of the last lookup, once. `None` also if it had none.
+    pub(super) fn poll_names(&mut self) -> Option<&[String]> {
+        std::mem::take(&mut self.has_unpolled_names).then_some(&self.last.names)
     }
 }
 

@@ -90,6 +90,15 @@ impl Control {
         self.process_events(now);
     }
 
+    /// The node's store has a value.
+    #[doc(hidden)]
+    pub fn handle_stored_value(&mut self) {
+        if let Some(affiliation) = self.current_affiliation() {
+            affiliation.handle_stored_value();
+        }
+        self.follow_affiliation();
+    }
+
     /// Whether the driver should look the seeds up now, because a stranger has answered at one.
     #[doc(hidden)]
     pub fn poll_lookup(&mut self) -> bool {

@@ -55,6 +55,10 @@ impl ControlPlane {
         _ = self.inbox.try_send(Input::ControlRequest(ControlRequest::ConfirmMajority));
     }
 
+    pub(super) fn report_stored_value(&self) -> bool {
+        self.inbox.try_send(Input::ControlRequest(ControlRequest::StoredValue)).is_ok()
+    }
+
     pub(super) fn remember_fence(&self, fence: u64) {
         // Dropped if the gossip thread is busy. The members that offer the work know the fence as well.
         _ = self.inbox.try_send(Input::ControlRequest(ControlRequest::RememberFence(fence)));

@@ -74,4 +74,10 @@ impl Calls {
     pub fn confirm_majority(&self) {
         self.control.confirm_majority();
     }
+
+    /// Tells the gossip thread that the node's store has a value. Returns false if that thread is too busy.
+    #[must_use]
+    pub fn report_stored_value(&self) -> bool {
+        self.control.report_stored_value()
+    }
 }

@@ -26,6 +26,8 @@ pub(crate) enum ControlRequest {
     LookedUp(Box<Lookup>),
     /// The seeds may leave out members that are down, so one silent seed may stand for a whole cluster.
     SeedsAreListed,
+    /// The node's store has a value.
+    StoredValue,
     /// Publish how far the shutdown is. Answered once the published view says so.
     Stop(StopStage, oneshot::Sender<()>),
     /// Give up the keys permanently. Answered once the published view says so.
@@ -98,6 +100,7 @@ impl Driver {
             ControlRequest::LookedUp(lookup) => self.control.handle_lookup(now, *lookup),
             ControlRequest::OtherClusters(reply) => _ = reply.send(self.control.refusals(now)),
             ControlRequest::SeedsAreListed => self.control.note_listed_seeds(now),
+            ControlRequest::StoredValue => self.control.handle_stored_value(),
             ControlRequest::Stop(stage, done) => {
                 self.control.advance_stop(now, stage);
                 self.publish_waiters.push(done);

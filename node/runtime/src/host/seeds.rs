@@ -116,7 +116,7 @@ impl Seeds {
         let unlisted = self.discovered.iter().filter(|_| has_failed(DISCOVERY));
         Lookup {
             began,
-            names: self.fixed.iter().chain(&self.discovered).filter(|seed| !is_own(seed)).cloned().collect(),
+            names: self.fixed.iter().chain(self.discovered.iter().filter(|seed| !is_own(seed))).cloned().collect(),
             addresses: self.addresses().into_iter().collect(),
             outdated: self.failures.keys().chain(unlisted).flat_map(addresses_of).collect(),
             own: Some(own),

@@ -9,7 +9,7 @@ use std::time::Duration;
 use swimring_forwarder::{Admission, Limits};
 use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Config, Formats, Name, NodeId, Preset, Profile, Rng, Settings, Start};
-use swimring_proto::affiliation::{self, ClusterId};
+use swimring_proto::affiliation::{self, ClusterId, Files};
 use swimring_proto::control::Control;
 use swimring_proto::epochs::FoundValues;
 use swimring_proto::hello::Class;
@@ -442,9 +442,15 @@ impl Prepared {
         }
         state.remind(clock.now(), &mut control);
         if control.membership().record().formats().contains(Formats::CLUSTER_IDS) {
+            let files = match found_values {
+                Some(_) => Files::WithValues,
+                None if withholds_keys => Files::WithoutValues,
+                None => Files::Unused,
+            };
             let start = affiliation::Start {
                 memory: state.cluster(),
                 had_members: state.has_members(),
+                files,
                 label: settings.label,
                 fixed_seeds: settings.seeds,
                 discovers_seeds: settings.discover.is_some(),
