@@ -65,9 +65,9 @@ impl Place {
 
     fn choose(&self, all: &[InterfaceAddress], listen: SocketAddr) -> Option<IpAddr> {
         let here = all.iter().filter(|candidate| self.has(candidate)).map(|candidate| candidate.address);
-        let usable = here.filter(|address| reaches(listen, SocketAddr::new(*address, listen.port())));
+        let usable = here.filter(|address| covers(listen, *address));
         usable.min_by_key(|address| {
-            (*address != listen.ip(), is_link_local(*address), address.is_ipv4() != listen.is_ipv4())
+            (address.is_loopback(), is_link_local(*address), address.is_ipv4() != listen.is_ipv4())
         })
     }
 
@@ -89,13 +89,28 @@ impl Place {
     }
 }
 
+/// Whether a socket at `listen` gets the packets for this address.
+fn covers(listen: SocketAddr, address: IpAddr) -> bool {
+    if listen.ip().is_unspecified() {
+        reaches(listen, SocketAddr::new(address, listen.port()))
+    } else {
+        address == listen.ip()
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     fn chosen(place: Place, listen: &str) -> Option<String> {
-        let addresses =
-            [("eth0", "192.0.2.7"), ("wg0", "fe80::7"), ("wg0", "10.1.0.7"), ("wg1", "10.2.0.7"), ("wg1", "fd00::7")];
+        let addresses = [
+            ("lo", "127.0.0.1"),
+            ("eth0", "192.0.2.7"),
+            ("wg0", "fe80::7"),
+            ("wg0", "10.1.0.7"),
+            ("wg1", "10.2.0.7"),
+            ("wg1", "fd00::7"),
+        ];
         let all = addresses.map(|(name, address)| InterfaceAddress::new(name.into(), address.parse().unwrap()));
         place.choose(&all, listen.parse().unwrap()).map(|address| address.to_string())
     }
@@ -107,11 +122,13 @@ mod tests {
         assert_eq!(of("wg1", "[::]:1").as_deref(), Some("fd00::7"));
         assert_eq!(of("wg0", "[::]:1").as_deref(), Some("10.1.0.7"));
         assert_eq!(of("wg2", "0.0.0.0:1"), None);
+        assert_eq!(of("wg1", "192.0.2.7:1"), None);
     }
 
     #[test]
     fn a_network_gives_the_address_that_the_node_listens_on_or_else_the_first() {
         let of = |network: &str, listen| chosen(Place::Network(network.parse().unwrap()), listen);
+        assert_eq!(of("0.0.0.0/0", "0.0.0.0:1").as_deref(), Some("192.0.2.7"));
         assert_eq!(of("10.0.0.0/8", "0.0.0.0:1").as_deref(), Some("10.1.0.7"));
         assert_eq!(of("10.0.0.0/8", "10.2.0.7:1").as_deref(), Some("10.2.0.7"));
         assert_eq!(of("fd00::/8", "0.0.0.0:1"), None);
