@@ -49,6 +49,8 @@ pub struct Directory {
     mark: Option<String>,
     /// The files that a node has written there.
     files: Vec<String>,
+    /// Whether a node has used it only in the other role.
+    is_swapped: bool,
 }
 
 impl Role {
@@ -63,6 +65,21 @@ impl Role {
         match self {
             Self::State => file == state::FILE,
             Self::Data => file.ends_with(DATA_ENDING),
+        }
+    }
+
+    fn other(self) -> Self {
+        match self {
+            Self::State => Self::Data,
+            Self::Data => Self::State,
+        }
+    }
+
+    /// What to do if a directory of another node is meant to be here.
+    fn way_to_take_over(self) -> &'static str {
+        match self {
+            Self::State => "If they are, check the node's name and credentials",
+            Self::Data => "To use these files here all the same, run `swimring init` with the node's options",
         }
     }
 
@@ -81,8 +98,10 @@ impl Directory {
         let mut files = system.list_files(path).map_err(failure)?;
         let mark = files.iter().any(|file| file == MARK).then(|| system.read_file(&path.join(MARK)));
         let mark = mark.transpose().map_err(failure)?.map(|bytes| String::from_utf8_lossy(&bytes).trim().to_owned());
+        let had_other_role = files.iter().any(|file| role.other().is_written_by_node(file));
         files.retain(|file| role.is_written_by_node(file));
-        Ok(Self { role, path: path.into(), mark: mark.filter(|mark| !mark.is_empty()), files })
+        let is_swapped = had_other_role && files.is_empty();
+        Ok(Self { role, path: path.into(), mark: mark.filter(|mark| !mark.is_empty()), files, is_swapped })
     }
 
     /// One that a node has used counts too, so that a running cluster can turn `--require-init` on.
@@ -131,7 +150,7 @@ impl Directories {
                 && directory.is_of_other_node(system, owner)?
             {
                 let why = format!("{} is that of another node than {}", directory.describe(), owner.name);
-                return Err(StartError::WrongDirectory { why });
+                return Err(StartError::WrongDirectory { why, otherwise: directory.role.way_to_take_over() });
             }
         }
         Ok(())
@@ -146,20 +165,28 @@ impl Directories {
             match directory.write_mark(system, &mark) {
                 // A running node has it, and it counts as prepared without a mark.
                 Err(held) if held.kind() == io::ErrorKind::WouldBlock && directory.is_prepared() => {}
-                written => written.map_err(|source| directory.role.failure(&directory.path, source))?,
+                written => {
+                    written.map_err(|source| StartError::CannotPrepare { directory: directory.describe(), source })?
+                }
             }
         }
         Ok(directories)
     }
 
-    /// Fails if their marks differ.
+    /// Fails if their marks differ, or if they are swapped.
     fn inspect(&self, system: &dyn System) -> Result<Vec<Directory>, StartError> {
         let state = Directory::inspect(system, Role::State, &self.state)?;
         let Some(data) = &self.data else { return Ok(vec![state]) };
         let data = Directory::inspect(system, Role::Data, data)?;
         if state.mark.is_some() && data.mark.is_some() && state.mark != data.mark {
             let why = format!("{} and {} were not prepared together", state.describe(), data.describe());
-            return Err(StartError::WrongDirectory { why });
+            let otherwise = "To use the data directory here all the same, remove its file `prepared`, and run \
+                             `swimring init` with the node's options";
+            return Err(StartError::WrongDirectory { why, otherwise });
+        }
+        if state.is_swapped && data.is_swapped {
+            let why = format!("{} and {} have each other's files", state.describe(), data.describe());
+            return Err(StartError::WrongDirectory { why, otherwise: "If they are, swap --state and --save" });
         }
         Ok(vec![state, data])
     }
@@ -238,6 +265,14 @@ mod tests {
         for mixed in [Directories { state: other.state, ..own.clone() }, Directories { data: other.data, ..own }] {
             assert!(matches!(check(&mixed), Err(StartError::WrongDirectory { .. })), "{mixed:?}");
         }
+    }
+
+    #[test]
+    fn used_directories_are_refused_in_each_other_s_place() {
+        let root = tempfile::tempdir().unwrap();
+        used_by(root.path(), "a", ID).prepare(&OperatingSystem).unwrap();
+        let swapped = directories(root.path(), "a-data", "a-state");
+        assert!(matches!(check(&swapped), Err(StartError::WrongDirectory { .. })));
     }
 
     #[test]

@@ -104,14 +104,22 @@ pub enum StartError {
         directory: String,
     },
     /// The node requires prepared directories, and they do not belong together, or not to this node.
-    #[error(
-        "{why}: mount the right volumes. To use a data directory here all the same, remove its file `prepared`, and run \
-         `swimring init` with the node's options"
-    )]
+    #[error("{why}: mount the right volumes. {otherwise}")]
     #[non_exhaustive]
     WrongDirectory {
         /// What does not match.
         why: String,
+        /// What to do if the volumes are the right ones.
+        otherwise: &'static str,
+    },
+    /// `swimring init` or `Builder::init` cannot write to a directory.
+    #[error("cannot prepare {directory}: {source}")]
+    #[non_exhaustive]
+    CannotPrepare {
+        /// Which one, in words.
+        directory: String,
+        /// The error of the operating system.
+        source: io::Error,
     },
     /// A tag, the zone or the weight breaks its limit.
     #[error(transparent)]
