@@ -1,6 +1,7 @@
 //! Integration tests: the `swimring` command in real processes, and the library over real QUIC.
 
 mod admin_sockets;
+mod advertising;
 mod at_owner;
 mod beginnings;
 mod blocking;
@@ -21,6 +22,8 @@ mod hostile;
 mod identities;
 mod image;
 mod incidents;
+mod init;
+mod labels;
 mod library;
 mod lifecycle;
 mod load;

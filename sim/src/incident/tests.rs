@@ -4,6 +4,8 @@ use super::findings::Rule;
 use super::impact::{Cost, Impact};
 use super::*;
 
+mod addresses;
+mod clusters;
 mod drift;
 mod ejection;
 mod founding;
@@ -11,6 +13,7 @@ mod known_faults;
 mod sizes;
 mod upgrades;
 mod version_1;
+mod volumes;
 
 fn run(statements: &str) -> Incident {
     Incident::run(&Script::parse(&format!("plan 2\n{statements}")).unwrap(), 0)
@@ -21,6 +24,20 @@ fn allowed(statements: &str) -> (Cost, Vec<Rule>) {
     let incident = run(statements);
     assert_eq!(incident.verdict(), Verdict::Clean, "{:?}", incident.findings.violations);
     (Impact::of(&incident.history).total, incident.findings.rules.into_keys().collect())
+}
+
+/// Runs a plan of `sim/plans` with further statements, and expects no violation.
+fn passes(plan: &str, statements: &str) -> Incident {
+    let text = std::fs::read_to_string(format!("plans/{plan}.plan")).unwrap();
+    let incident = Incident::run(&Script::parse(&format!("{text}\n{statements}")).unwrap(), 0);
+    assert_eq!(incident.verdict(), Verdict::Clean, "{plan}: {:?}", incident.findings.violations);
+    incident
+}
+
+/// Whether a `status` that a step has run at a node has reported this kind of problem.
+fn has_reported(incident: &Incident, node: usize, kind: &str) -> bool {
+    let mut asked = incident.history.statuses.iter().filter(|status| !status.is_probe && status.node == node);
+    asked.any(|status| status.problems.iter().any(|problem| problem == kind))
 }
 
 /// The names and texts of the plans in a folder.
@@ -171,7 +188,7 @@ fn a_wrong_plan_gets_its_line_and_the_way_out() {
         ("nodes 1 --no-majorty", "--majority"),
         ("nodes 1 --majority --no-majority", "contradicts"),
         ("nodes 2 --save-sync", "--save and --majority"),
-        ("nodes 1 --weight 2 spare", "[spare] [FLAGS]"),
+        ("nodes 1 --weight 2 spare", "[spare] [cluster=second [namesakes]] [FLAGS]"),
         ("nodes 1 --weight 2 older", "[older]"),
         ("options --majority ; data kinds=queues ; nodes 1 older", "no queues"),
         ("data kinds=all,jobs", "--save /values"),
