@@ -57,6 +57,8 @@ spec:
             - { name: SWIMRING_SEED, value: "swimring:7946" }
             # The same as minReplicas.
             - { name: SWIMRING_EXPECT, value: "3" }
+            # Keeps this cluster apart from one with the same token in another namespace, whose pods may get its addresses.
+            - { name: SWIMRING_LABEL, valueFrom: { fieldRef: { fieldPath: metadata.namespace } } }
             # All addresses, of IPv4 and IPv6.
             - { name: SWIMRING_REDIS, value: "[::]:6379" }
             - { name: SWIMRING_REDIS_PASSWORD_FILE, value: /redis/password }

@@ -57,6 +57,8 @@ spec:
             # The seeds and their number stay the same when you add pods.
             - { name: SWIMRING_SEED, value: "swimring-0.swimring:7946,swimring-1.swimring:7946,swimring-2.swimring:7946" }
             - { name: SWIMRING_EXPECT, value: "3" }
+            # Keeps this cluster apart from one with the same token in another namespace, whose pods may get its addresses.
+            - { name: SWIMRING_LABEL, valueFrom: { fieldRef: { fieldPath: metadata.namespace } } }
             # A node stops serving without a majority. docs/consistency.md has the costs, and says when to leave this out.
             - { name: SWIMRING_MAJORITY, value: "true" }
             # Replies wait for the disk, so that a power cut loses nothing. It needs the majority rule.

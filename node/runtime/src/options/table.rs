@@ -138,8 +138,8 @@ table! {
     /// Set it on all nodes. A new cluster starts once more than half of --expect have joined. Without it, both sides of
     /// a partition serve, and the last write wins
     majority: bool = one(switch) { form: Switch, default: "false", scope: AllNodes }
-    /// Number of members that the cluster should have; `swimring health` reports when the node sees fewer. With --save
-    /// and an empty data directory, the node waits for this many, or with --majority for most of them
+    /// Number of members that the cluster should have; `swimring health` reports when the node sees fewer. With --save,
+    /// a new cluster waits for this many
     expect: usize = one(whole(0..=usize::MAX)) { value: "EXPECT", default: "1", scope: AllNodes }
     /// Number of replicas of each value besides the owner's, from 0 to 2. A write waits for them, so with at least one,
     /// a crash loses no acknowledged write

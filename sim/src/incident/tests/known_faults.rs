@@ -37,8 +37,7 @@ fn name_of(path: &str) -> &str {
 #[test]
 fn the_guarantees_list_exactly_the_plans_of_the_known_faults() {
     let guarantees = std::fs::read_to_string("../docs/guarantees.md").unwrap();
-    let (_, list) = guarantees.split_once("\n## Known violations\n").unwrap();
-    let links = list.split("](../sim/plans/known-faults/").skip(1);
+    let links = guarantees.split("](../sim/plans/known-faults/").skip(1);
     let listed = BTreeSet::from_iter(links.map(|link| link.split_once(".plan)").unwrap().0));
     let plans = plans_in("known-faults");
     assert_eq!(listed, BTreeSet::from_iter(plans.iter().map(|(path, _)| name_of(path))));
