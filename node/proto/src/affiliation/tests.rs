@@ -183,6 +183,7 @@ fn islands_with_the_same_seeds_merge_under_the_older_identity() {
 #[test]
 fn the_same_seeds_prove_nothing_if_they_are_only_the_reused_address() {
     assert_eq!(Node::member(1, &[3], 100).dial(&mut Node::new(3, &[3])), Err(Objection::Stranger));
+    assert_eq!(Node::member(1, &[1, 3], 100).dial(&mut Node::member(3, &[1, 3], 200)), Err(Objection::Stranger));
     assert_eq!(Node::member(1, &[2], 100).dial(&mut Node::new(3, &[2])), Ok(()));
 }
 
