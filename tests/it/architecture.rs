@@ -150,7 +150,7 @@ const MAY_USE_IT: [(&str, &str); 20] = [
     ("transport/client_tls.rs", "for the TCP listeners of clients, outside a node"),
     ("map/turn.rs", "only names the type of a time of day that `System` has read"),
     ("lua/meter.rs", "measures the CPU time of scripts"),
-    ("background.rs", "the threads of long scripts"),
+    ("owner/background.rs", "the threads of long scripts"),
 ];
 
 #[test]
@@ -197,6 +197,16 @@ fn a_node_logs_its_events_with_log_event() {
         for level in ["info", "warn", "error"] {
             assert!(!code.contains(&format!("tracing::{level}!(event=")), "use `log_event!` in {}", path.display());
         }
+    }
+}
+
+#[test]
+fn the_owners_of_redis_keys_know_nothing_of_clients() {
+    let folder = root().join("node/redis/src");
+    let is_below_clients = |path: &&PathBuf| ["owner", "wire"].iter().any(|side| path.starts_with(folder.join(side)));
+    for path in sources().iter().filter(is_below_clients) {
+        let text = std::fs::read_to_string(path).expect("sources can be read");
+        assert!(!text.contains("crate::clients") && !text.contains("crate::node"), "{}", path.display());
     }
 }
 

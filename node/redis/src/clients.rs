@@ -17,19 +17,19 @@ use tokio_util::task::TaskTracker;
 
 use self::buffers::Buffers;
 pub use self::direct::DirectClient;
-pub(crate) use self::keyed::Releases;
 use self::list::{Clients, Stage};
 pub use self::passwords::Passwords;
 use self::session::Session;
 use self::stream::Stream;
+use crate::clients::context::Redis;
 use crate::counts;
-use crate::node::Redis;
 
 mod backlog;
 mod blocked;
 mod buffers;
 mod calling;
 mod connection;
+pub(crate) mod context;
 mod direct;
 mod health;
 #[doc(hidden)]
@@ -45,13 +45,13 @@ mod pipeline;
 mod pubsub;
 mod quota;
 pub(super) mod renames;
-pub(super) mod repeating;
+mod repeating;
 mod scripts;
 mod session;
 mod sets;
-pub(super) mod sharing;
+mod sharing;
 mod slow_log;
-pub(super) mod statistics;
+mod statistics;
 mod stream;
 
 /// Most clients that are connected at the same time.

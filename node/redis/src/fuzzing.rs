@@ -5,10 +5,10 @@ use swimring_proto::fuzzing::assert_round_trip;
 use crate::channels::interest::Summary;
 use crate::channels::{PubSubRequest, PubSubResponse};
 use crate::clients::renames::Transfer;
-use crate::keyspace::Keyspace;
-use crate::parcels::Slip;
-use crate::service::{Batch, Tickets};
-use crate::waiting::Waiter;
+use crate::owner::keyspace::Keyspace;
+use crate::owner::waiting::Waiter;
+use crate::wire::parcels::Slip;
+use crate::wire::{Batch, Tickets};
 
 /// Panics if a decoder does, or if a message changes in a round trip.
 pub fn check_decoders(input: &[u8]) {

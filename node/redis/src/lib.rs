@@ -1,4 +1,5 @@
-//! Redis clients: the protocol and its commands (`commands`), connections (`clients`), and what runs at the owners of keys.
+//! Redis clients: the protocol and its commands (`commands`), connections (`clients`), what runs at the owners
+//! of keys (`owner`), and what the two send each other (`wire`).
 //!
 //! This package is a part of [`swimring`](https://docs.rs/swimring). Only what that re-exports is stable.
 //! `DESIGN.md` in this package has the rules and their reasons.
@@ -9,37 +10,21 @@ pub mod commands;
 pub mod rdb;
 
 #[cfg(feature = "clients")]
-mod background;
-#[cfg(feature = "clients")]
 mod channels;
 #[cfg(feature = "clients")]
 pub mod clients;
 #[cfg(feature = "clients")]
 mod counts;
-#[cfg(feature = "clients")]
-mod delays;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
-#[cfg(feature = "clients")]
-mod key_listing;
-#[cfg(feature = "clients")]
-mod keyspace;
-#[cfg(feature = "clients")]
-mod known_scripts;
 #[cfg(feature = "clients")]
 mod lua;
 #[cfg(feature = "clients")]
 #[expect(missing_docs, reason = "only the packages of Swimring use it")]
 pub mod node;
 #[cfg(feature = "clients")]
-mod parcels;
-#[cfg(feature = "clients")]
-mod scripts;
-#[cfg(feature = "clients")]
-pub mod service;
-#[cfg(feature = "clients")]
-mod signals;
+mod owner;
 #[cfg(feature = "clients")]
 pub mod transfer;
 #[cfg(feature = "clients")]
-mod waiting;
+pub mod wire;

@@ -13,7 +13,7 @@ use swimring_runtime::host::Host;
 pub mod export;
 pub mod import;
 
-pub use crate::parcels::PARCEL_TIMEOUT;
+pub use crate::wire::parcels::PARCEL_TIMEOUT;
 
 /// How long one page or batch is tried again, while members change or do not answer.
 pub const PATIENCE: Duration = Duration::from_secs(20);
@@ -75,8 +75,8 @@ mod tests {
 
     use super::export::{Part, Position, Question, Until};
     use super::import::{Batch, Verdict};
-    use crate::parcels::Slip;
     use crate::rdb::{Reason, Record};
+    use crate::wire::parcels::Slip;
     use swimring_membership::{Instance, NodeId};
 
     /// Nodes of all later releases have to read these.

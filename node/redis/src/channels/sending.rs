@@ -17,7 +17,7 @@ use super::interest::{Grant, Summary};
 use super::{Bucket, Channels, Kind, PubSubRequest, PubSubResponse, SERVICE};
 use crate::commands::outbox::{LATE_AFTER, Outbox};
 use crate::counts;
-use crate::service::ask;
+use crate::wire::ask;
 
 /// A publisher that has just joined cannot be called until gossip has told of it.
 const REVOKE_AGAIN_AFTER: Duration = Duration::from_millis(100);

@@ -6,13 +6,13 @@ use futures_util::future::select_all;
 use swimring_membership::codec::Blob;
 
 use super::keyed::{self, Keyed, Origin};
+use crate::clients::context::Redis;
 use crate::commands::blocking::{Blocking, Wait};
 use crate::commands::reply::Reply;
 use crate::commands::routing_key;
 use crate::commands::run::CommandResult;
 use crate::commands::split::Command;
-use crate::node::Redis;
-use crate::waiting::Waiter;
+use crate::owner::waiting::Waiter;
 
 /// `interrupted` ends the wait like a timeout. It never cancels an attempt, whose element would be lost.
 pub(super) async fn run(

@@ -11,8 +11,8 @@ use swimring_runtime::host::CALL_TIMEOUT;
 
 use crate::commands::reply::Reply;
 use crate::commands::split::Command;
-use crate::service::{Batch, BatchReplies, SERVICE};
-use crate::{delays, parcels};
+use crate::wire::{Batch, BatchReplies, SERVICE};
+use crate::wire::{delays, parcels};
 
 /// Where commands run: in a database, at the owner of a tag.
 #[derive(Copy, Clone)]

@@ -10,10 +10,10 @@ use super::blocked;
 use super::keyed::{Keyed, Origin};
 use super::pipeline::{Pipeline, Queued};
 use super::pubsub::{self, Subscriptions};
+use crate::clients::context::Redis;
 use crate::commands::blocking::Blocking;
 use crate::commands::reply::Reply;
 use crate::commands::split::Command;
-use crate::node::Redis;
 use crate::rdb::Record;
 use crate::transfer::import::{self, Verdict};
 

@@ -12,7 +12,7 @@ use tokio::sync::broadcast::error::RecvError;
 use tokio::time::{sleep, timeout};
 
 use super::list::Clients;
-use crate::node::Redis;
+use crate::clients::context::Redis;
 
 /// Only the end of a lease and of a wait for other nodes may come without a new view.
 const CHECKED_EVERY: Duration = Duration::from_millis(500);

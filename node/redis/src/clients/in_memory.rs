@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::{Shared, admit_plain, serve_until};
-use crate::node::Redis;
+use crate::clients::context::Redis;
 
 const BUFFER_BYTES: usize = 64 << 10;
 

@@ -17,7 +17,7 @@ use crate::commands::glob::Pattern;
 use crate::commands::reply::Reply;
 use crate::commands::table::{self, Keys, Spec};
 use crate::commands::{ALL_DATABASES, REDIS_VERSION};
-use crate::keyspace::{KeyCount, Keyspace};
+use crate::owner::keyspace::{KeyCount, Keyspace};
 
 /// Most names for `COMMAND INFO`. Redis has about 400 commands.
 const NAMES_MAX: usize = 1_000;

@@ -22,16 +22,17 @@ use super::pacing::{self, SHORT_WEIGHT_MAX};
 use super::pipeline::Effect;
 use super::repeating::{self, Repetition, TakenId};
 use super::sharing::{self, Route};
+use crate::clients::context::Redis;
 use crate::commands::blocking::streams_as_map;
 use crate::commands::reply::Reply;
 use crate::commands::routing_key;
 use crate::commands::run::{MEMORY, VERSION, is_internal};
 use crate::commands::split::{self, Command, Join, split};
 use crate::commands::table::{self, Definition, Family, READ_MEMORY, READ_VERSION, count_keys};
-use crate::delays::DELAY_FROM;
-use crate::node::Redis;
-use crate::service::{Ticket, run_now};
-use crate::signals;
+use crate::owner::service::run_now;
+use crate::owner::signals;
+use crate::wire::Ticket;
+use crate::wire::delays::DELAY_FROM;
 
 mod batches;
 mod releasing;
@@ -69,7 +70,7 @@ pub(crate) struct Keyed {
     step: Option<Box<Step>>,
 }
 
-/// A script or a blocking command, which the owner of its tag runs in a [program](crate::scripts::Program).
+/// A script or a blocking command, which the owner of its tag runs in a [program](crate::owner::scripts::Program).
 pub(super) struct Step {
     pub(super) tag: Bytes,
     /// Of a script. The command has its digest.

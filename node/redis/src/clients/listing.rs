@@ -11,9 +11,9 @@ use swimring_values::encode;
 
 use super::list::Clients;
 use super::nodes::ask_in_time;
+use crate::clients::context::Redis;
 use crate::commands::reply::Reply;
 use crate::commands::run::CommandResult;
-use crate::node::Redis;
 
 /// Takes the options of the command, and answers with the lines for the clients of its node. Since 0.1.6.
 pub(crate) const SERVICE: &str = "swimring.redis.clients";

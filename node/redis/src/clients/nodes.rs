@@ -18,6 +18,7 @@ use tokio::time::timeout;
 use super::calling::{not_joined, result};
 use super::keyed::{self, Keyed, Origin};
 use super::session::no_handler;
+use crate::clients::context::Redis;
 use crate::commands::gaps::may_be_missing;
 use crate::commands::outbox::LATE_AFTER;
 use crate::commands::parser::number;
@@ -25,10 +26,9 @@ use crate::commands::reply::Reply;
 use crate::commands::run::{integer, syntax_error};
 use crate::commands::split::{Command, after_first_parts};
 use crate::commands::{ALL_DATABASES, common_routing_key, routing_key, stored_key};
-use crate::key_listing::{self, Cursor, KeysRequest, KeysResponse, Scan, decode_appended};
-use crate::keyspace::{self, Keyspace};
-use crate::node::Redis;
-use crate::service::ask;
+use crate::owner::key_listing::{self, Cursor, KeysRequest, KeysResponse, Scan, decode_appended};
+use crate::owner::keyspace::{self, Keyspace};
+use crate::wire::ask;
 
 /// Most keys that each node looks at for one answer, so that their names fit into it.
 const KEYS_AT_ONCE: u64 = 10_000;

@@ -14,11 +14,11 @@ use self::order::{Findings, Turn, Unit};
 use super::keyed::{self, ANSWER_BYTES_MAX, Keyed, Origin, Part};
 use super::nodes::wait_until_joined;
 use crate::channels::Message;
+use crate::clients::context::Redis;
 use crate::commands::reply::Reply;
 use crate::commands::run::full;
-use crate::node::Redis;
-use crate::service::too_much;
-use crate::signals::held;
+use crate::owner::service::too_much;
+use crate::owner::signals::held;
 
 mod order;
 
@@ -339,6 +339,7 @@ async fn publish(redis: &Redis, messages: Vec<&Message>) -> Vec<Reply> {
     if let Err(error) = wait_until_joined(redis).await {
         return vec![error; messages.len()];
     }
-    let sent = messages.into_iter().map(|message| redis.common.channels.publish(redis.calls(), message.clone()));
+    let sent =
+        messages.into_iter().map(|message| redis.common.resources.channels.publish(redis.calls(), message.clone()));
     join_all(sent).await.into_iter().map(|receivers| Reply::Integer(receivers as i64)).collect()
 }

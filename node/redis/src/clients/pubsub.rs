@@ -10,8 +10,8 @@ use super::nodes::{NAMES_AT_ONCE_MAX, ask_all, wait_until_joined};
 use super::quota::{LIMITS_IN_WORDS, Quota};
 use super::session::{no_handler, unknown_subcommand};
 use crate::channels::{Bucket, Inbox, Kind, Message, PubSubRequest, PubSubResponse, SERVICE};
+use crate::clients::context::Redis;
 use crate::commands::reply::Reply;
-use crate::node::Redis;
 
 /// How many subscriptions of each kind a client has.
 #[derive(Copy, Clone, Debug, Default)]
@@ -49,7 +49,7 @@ pub(super) struct Subscriptions {
 impl Drop for Subscriptions {
     fn drop(&mut self) {
         for (kind, name) in &self.names {
-            self.redis.common.channels.unsubscribe(self.client, *kind, name);
+            self.redis.common.resources.channels.unsubscribe(self.client, *kind, name);
         }
     }
 }
@@ -85,7 +85,7 @@ impl Subscriptions {
     /// Ends all subscriptions. Lets other tasks run meanwhile, which `drop` cannot.
     pub(super) async fn end(&mut self) {
         while let Some((kind, name)) = self.names.pop_first() {
-            self.redis.common.channels.unsubscribe(self.client, kind, &name);
+            self.redis.common.resources.channels.unsubscribe(self.client, kind, &name);
             consume_budget().await;
         }
         self.counts = SubscriptionCounts::default();
@@ -118,17 +118,17 @@ impl Subscriptions {
                 *self.counts.of(kind) += 1;
                 let inbox = self.inbox.get_or_insert_with(Inbox::new);
                 let bucket = Bucket::of(kind, self.redis.calls().hash(name));
-                self.redis.common.channels.subscribe(self.client, inbox, kind, name, bucket);
+                self.redis.common.resources.channels.subscribe(self.client, inbox, kind, name, bucket);
                 buckets.insert(bucket);
             } else if !subscribes && self.names.remove(&(kind, name.clone())) {
                 self.quota.give_back(name);
                 *self.counts.of(kind) -= 1;
-                self.redis.common.channels.unsubscribe(self.client, kind, name);
+                self.redis.common.resources.channels.unsubscribe(self.client, kind, name);
             }
             answers.push(self.answer(&word, kind, Reply::text(&**name)));
             consume_budget().await;
         }
-        self.redis.common.channels.announce(self.redis.calls(), &buckets).await;
+        self.redis.common.resources.channels.announce(self.redis.calls(), &buckets).await;
         if names.is_empty() {
             answers.push(self.answer(&word, kind, Reply::Null));
         }
@@ -161,7 +161,7 @@ pub(super) fn message_of(name: &str, arguments: &[Bytes]) -> Message {
 /// Sends a message to the subscribers of all nodes. Returns how many there are.
 async fn publish(redis: &Redis, message: Message) -> Result<Reply, Reply> {
     wait_until_joined(redis).await?;
-    Ok(Reply::Integer(redis.common.channels.publish(redis.calls(), message).await as i64))
+    Ok(Reply::Integer(redis.common.resources.channels.publish(redis.calls(), message).await as i64))
 }
 
 /// Answers `PUBSUB`.

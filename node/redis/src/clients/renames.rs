@@ -21,12 +21,12 @@ use swimring_values::store::{Step, Store};
 use tokio::time::{sleep, timeout};
 
 use super::calling::{Target, ask, other_release, result};
+use crate::clients::context::Redis;
 use crate::commands::renames::{DUMP, RESTORE, no_such_key};
 use crate::commands::reply::Reply;
 use crate::commands::run::{VERSION, syntax_error};
 use crate::commands::split::Command;
 use crate::commands::{any_database_of, live_together, routing_key};
-use crate::node::Redis;
 
 /// The service that runs a [`Transfer`] at the owner of its source. Since 0.1.3.
 pub(crate) const SERVICE: &str = "swimring.redis.rename";

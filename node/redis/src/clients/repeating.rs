@@ -6,7 +6,7 @@ use swimring_runtime::lock::Lock;
 use swimring_values::replica::stored::receipts::WriteId;
 
 use crate::commands::table::{Definition, Family};
-use crate::service::Ticket;
+use crate::wire::Ticket;
 
 /// What becomes of the commands at one key hash if their call fails.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]

@@ -7,18 +7,18 @@ use swimring_values::encode;
 
 use super::keyed::{Keyed, Step};
 use super::nodes::{NAMES_AT_ONCE_MAX, ask_in_time, is_flush_option};
+use crate::clients::context::Redis;
 use crate::commands::reply::Reply;
 use crate::commands::run::integer;
 use crate::commands::split::Command;
 use crate::commands::table::Definition;
 use crate::commands::{common_routing_key, cross_slot, live_together, routing_key};
-use crate::known_scripts::{SERVICE, ScriptsRequest, ScriptsResponse};
-use crate::node::Redis;
-use crate::scripts::check;
+use crate::owner::known_scripts::{SERVICE, ScriptsRequest, ScriptsResponse};
+use crate::owner::scripts::check;
 
 /// `SCRIPT LOAD`, `SCRIPT EXISTS` and `SCRIPT FLUSH`.
 pub(super) async fn manage(redis: &Redis, arguments: &[Bytes]) -> Reply {
-    let scripts = &redis.common.scripts;
+    let scripts = &redis.common.resources.scripts;
     match (&*arguments[0].to_ascii_uppercase(), &arguments[1..]) {
         (b"LOAD", [text]) => match check(text.clone()).await {
             Ok(()) => Reply::text(scripts.add(text)),
@@ -56,12 +56,12 @@ async fn ask_others(redis: &Redis, question: &ScriptsRequest<'_>) -> Vec<Scripts
 
 /// The text of a script that a client has sent to this node or another one.
 async fn find(redis: &Redis, name: &Bytes) -> Option<Bytes> {
-    if let Some(text) = redis.common.scripts.get(name) {
+    if let Some(text) = redis.common.resources.scripts.get(name) {
         return Some(text);
     }
     let answers = ask_others(redis, &ScriptsRequest::Text(Slice(name))).await;
     let text = Bytes::from(answers.into_iter().find_map(|answer| answer.text)?.0);
-    redis.common.scripts.add(&text);
+    redis.common.resources.scripts.add(&text);
     Some(text)
 }
 
@@ -91,7 +91,7 @@ pub(super) async fn prepare(
         let missing = || Reply::Error("NOSCRIPT No matching script. Please use EVAL.".into());
         (find(redis, &command[1]).await.ok_or_else(missing)?, command[1].to_ascii_lowercase())
     } else {
-        (command[1].clone(), redis.common.scripts.add(&command[1]).into_bytes())
+        (command[1].clone(), redis.common.resources.scripts.add(&command[1]).into_bytes())
     };
     command[0] = if definition.spec.is_read { "EVALSHA_RO" } else { "EVALSHA" }.into();
     command[1] = digest.into();

@@ -25,8 +25,8 @@ use crate::commands::split::Command;
 use crate::commands::table::{self, Definition, Family, Keys, Spec, count_keys};
 use crate::commands::{any_database_of, check_key, cross_slot, live_together};
 use crate::counts;
-use crate::keyspace::Keyspace;
-use crate::service::common_commands;
+use crate::owner::keyspace::Keyspace;
+use crate::owner::service::common_commands;
 
 mod identity;
 mod recording;
@@ -566,7 +566,7 @@ impl Session {
             port: self.client.port(),
             memory: redis.store().map_or_else(without_store, Store::memory_use),
             data: self.data(),
-            scripts: redis.common.scripts.count(),
+            scripts: redis.common.resources.scripts.count(),
             statistics: &redis.common.statistics,
             keyspace,
             serves,

@@ -17,11 +17,11 @@ use tokio::sync::{Mutex, oneshot};
 
 use self::turn::Turns;
 use super::calling::{Failure, call};
+use crate::clients::context::Redis;
 use crate::commands::reply::Reply;
 use crate::commands::routing_key;
 use crate::commands::split::Command;
-use crate::node::Redis;
-use crate::service::{COMMANDS_MAX, SharedBatch, Ticket, unix_ms};
+use crate::wire::{COMMANDS_MAX, SharedBatch, Ticket, unix_ms};
 
 mod turn;
 

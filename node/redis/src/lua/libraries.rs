@@ -9,7 +9,7 @@ use super::json::{self, Problem};
 use super::meter::Meter;
 use super::msgpack;
 use crate::commands::REDIS_VERSION;
-use crate::known_scripts::name_of;
+use crate::owner::known_scripts::name_of;
 
 /// Adds the functions to those for the prelude.
 pub(super) fn add(lua: &Lua, host: &Table, meter: &Rc<Meter>) -> mlua::Result<()> {

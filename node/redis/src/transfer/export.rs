@@ -26,9 +26,9 @@ use swimring_values::store::{Replica, SavedValues, Store};
 pub use self::snapshots::SNAPSHOT_LOST;
 use self::snapshots::Snapshots;
 use super::{ANSWER_TIMEOUT, Failed, PATIENCE, answer_of};
-use crate::parcels::{self, Parcels};
 use crate::rdb::Record;
-use crate::service::unix_ms;
+use crate::wire::parcels::{self, Parcels};
+use crate::wire::unix_ms;
 
 pub(crate) mod holders;
 mod snapshots;

@@ -21,13 +21,13 @@ use swimring_values::store::{Copied, Replica, Store, content};
 
 use super::export::{is_entity, other_encoding};
 use super::{ANSWER_TIMEOUT, Failed, PARCEL_TIMEOUT, PATIENCE, answer_of};
+use crate::clients::context::Redis;
 use crate::commands::DATABASES;
 use crate::commands::expiry::TTL_MS_MAX;
-use crate::node::Redis;
-use crate::parcels;
 use crate::rdb::record::{SET, SORTED_SET, STREAM};
 use crate::rdb::{KeyParts, Reason, Record};
-use crate::service::unix_ms;
+use crate::wire::parcels;
+use crate::wire::unix_ms;
 
 pub(crate) const SERVICE: &str = "swimring.import";
 
@@ -237,7 +237,7 @@ async fn send_missing(
     let calls = by_owner.values().map(|(key, numbers)| {
         let body = encode(&Batch { replace, unix_ms, records: numbers.iter().map(|at| &records[*at]).collect() });
         let timeout = if body.len() > node.calls().body_bytes_max { PARCEL_TIMEOUT } else { ANSWER_TIMEOUT };
-        let body = redis.common.parcels.wrap(node.calls(), body);
+        let body = redis.common.resources.parcels.wrap(node.calls(), body);
         node.calls().call_boxed(CallOptions::new(SERVICE, key.to_vec(), body, timeout).idempotent(true))
     });
     let mut failed = Failed::ring_changes();

@@ -14,7 +14,7 @@ use swimring_membership::codec::{self, Slice};
 #[cfg(feature = "runtime")]
 use swimring_redis::commands::reply::Reply;
 #[cfg(feature = "runtime")]
-use swimring_redis::service::{Batch, BatchReplies, SERVICE};
+use swimring_redis::wire::{Batch, BatchReplies, SERVICE};
 #[cfg(feature = "runtime")]
 use swimring_runtime::typed::CallError;
 

@@ -9,11 +9,11 @@ use swimring_ring::KeyHash;
 
 use super::Keyed;
 use crate::clients::calling::{Failure, batch_of, call};
+use crate::clients::context::Redis;
 use crate::clients::repeating::Repetition;
 use crate::clients::sharing::{self, Route};
 use crate::commands::split::Command;
-use crate::node::Redis;
-use crate::service::{Batch, BatchReplies, COMMANDS_MAX, ProgramStart, Tickets};
+use crate::wire::{Batch, BatchReplies, COMMANDS_MAX, ProgramStart, Tickets};
 
 /// Soft limit for one batch, like [`COMMANDS_MAX`]. Beyond it, only commands at the same key hash are added.
 const BATCH_BYTES_MAX: usize = 1 << 20;
@@ -30,7 +30,7 @@ pub(crate) struct Part<'a> {
     pub(super) repetition: Repetition,
     /// The position of its reply among those of all parts.
     pub(super) answer: usize,
-    /// See [`signals`](crate::signals). The same for all parts at its key hash.
+    /// See [`signals`](crate::owner::signals). The same for all parts at its key hash.
     pub(super) is_early: bool,
 }
 

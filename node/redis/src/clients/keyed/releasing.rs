@@ -9,7 +9,7 @@ use tokio::sync::Semaphore;
 use super::batches::Part;
 use super::{ANSWER_BYTES_MAX, Keyed, Origin, Progress};
 use crate::clients::repeating::Repetition;
-use crate::service::Ticket;
+use crate::wire::Ticket;
 
 /// Most releases that run at the same time. They pile up only while owners do not answer.
 const RELEASES_MAX: usize = 1_024;

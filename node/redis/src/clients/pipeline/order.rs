@@ -1,12 +1,12 @@
 //! Which of a connection's waiting commands may run at the same time. Knows no node and no clock.
 //!
-//! The commands at one key hash keep their order, and a [signal](crate::signals) follows all earlier writes. Nothing else waits.
+//! The commands at one key hash keep their order, and a [signal](crate::owner::signals) follows all earlier writes. Nothing else waits.
 
 use smallvec::SmallVec;
 use swimring_membership::ordered::{OrderedMap, OrderedSet};
 use swimring_ring::KeyHash;
 
-use crate::service::COMMANDS_MAX;
+use crate::wire::COMMANDS_MAX;
 
 /// What commands can do. Several together have the greatest effect of any.
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]

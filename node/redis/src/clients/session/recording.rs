@@ -15,7 +15,7 @@ use crate::clients::slow_log::SlowCommand;
 use crate::commands::reply::Reply;
 use crate::commands::split::Command;
 use crate::commands::table::{Definition, Family, Keys};
-use crate::known_scripts::name_of;
+use crate::owner::known_scripts::name_of;
 
 /// The name, and up to the first key of a script.
 const WORDS_KEPT: usize = 4;

@@ -23,8 +23,8 @@ use swimring_values::replica::{GROUPS_LOG2, GroupPositions};
 use swimring_values::store::Store;
 
 use super::{Added, Listing, Page, Part, Position, Question, Until, group_of, join};
-use crate::parcels::{self, Parcels};
 use crate::transfer::{ANSWER_TIMEOUT, Failed, answer_of};
+use crate::wire::parcels::{self, Parcels};
 
 pub(crate) const SERVICE: &str = "swimring.export.held";
 

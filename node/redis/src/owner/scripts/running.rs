@@ -18,8 +18,8 @@ use crate::commands::table::{self, Family, Keys, Spec, count_keys};
 use crate::commands::{SAME_TAG_ADVICE, any_database_of, header, routing_key};
 use crate::counts;
 use crate::lua::{self, Allowance, Exceeded, Interpreter, Invocation, Limits};
-use crate::service::{TOGETHER_ANSWER_BYTES_MAX, common_commands, too_much, unix_ms_of};
-use crate::signals::{self, Consumers};
+use crate::owner::service::{TOGETHER_ANSWER_BYTES_MAX, common_commands, too_much, unix_ms_of};
+use crate::owner::signals::{self, Consumers};
 
 /// What the earlier runs of a program have found out.
 #[derive(Clone)]

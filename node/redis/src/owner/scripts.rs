@@ -18,19 +18,19 @@ use swimring_values::store::{Copied, Mode, Replica, Retry, Step, Store};
 pub(crate) use self::program::Program;
 use self::running::{Attempt, Ending, RunResult, Running};
 use self::turns::Turns;
+use super::Resources;
 use super::background::{self, Priority};
-use super::channels::{Channels, Message};
-use super::lua::{self, Limits};
+use crate::channels::{Channels, Message};
 use crate::commands::gaps::may_be_missing;
 use crate::commands::reply::Reply;
 use crate::commands::run::full;
 use crate::commands::{DATABASES, header, stored_key};
-use crate::delays::Timing;
-use crate::known_scripts::KnownScripts;
-use crate::node::Common;
-use crate::parcels::Parcels;
-use crate::service::BatchReplies;
-use crate::signals::{Consumers, held};
+use crate::lua::{self, Limits};
+use crate::owner::known_scripts::KnownScripts;
+use crate::owner::signals::{Consumers, held};
+use crate::wire::BatchReplies;
+use crate::wire::delays::Timing;
+use crate::wire::parcels::Parcels;
 
 mod program;
 mod running;
@@ -113,13 +113,13 @@ impl Finished {
 }
 
 impl Runner {
-    pub(super) fn new(store: Store, common: &Common) -> Self {
+    pub(super) fn new(store: Store, resources: &Resources) -> Self {
         Self {
             store,
-            channels: Arc::clone(&common.channels),
-            scripts: Arc::clone(&common.scripts),
-            consumers: Arc::clone(&common.consumers),
-            parcels: common.parcels.clone(),
+            channels: Arc::clone(&resources.channels),
+            scripts: Arc::clone(&resources.scripts),
+            consumers: Arc::clone(&resources.consumers),
+            parcels: resources.parcels.clone(),
             turns: Turns::default(),
             seeds: Lock::default(),
         }

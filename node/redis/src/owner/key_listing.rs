@@ -10,7 +10,7 @@ use swimring_values::replica::GROUPS_LOG2;
 use swimring_values::store::{Replica, Store};
 
 pub(crate) use self::cursor::Cursor;
-use crate::keyspace;
+use crate::owner::keyspace;
 
 mod cursor;
 mod page;

@@ -12,8 +12,9 @@ use swimring_values::store::Store;
 use crate::commands::parser;
 use crate::commands::split::Command;
 use crate::commands::table::{self, Keys};
-use crate::known_scripts::KnownScripts;
-use crate::service::{Batch, ReceivedBatch, Ticket, label};
+use crate::owner::known_scripts::KnownScripts;
+use crate::owner::service::label;
+use crate::wire::{Batch, ReceivedBatch, Ticket};
 
 pub(crate) struct Program {
     pub(super) database: u8,
@@ -23,7 +24,7 @@ pub(crate) struct Program {
     pub(super) request: Request,
     pub(super) watched: Vec<(Bytes, u64)>,
     pub(super) ticket: Option<Ticket>,
-    /// Whether it must not run if it turns out to be a [signal](crate::signals).
+    /// Whether it must not run if it turns out to be a [signal](crate::owner::signals).
     pub(super) is_early: bool,
     pub(super) steps: Vec<ProgramStep>,
 }

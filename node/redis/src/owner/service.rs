@@ -1,148 +1,36 @@
 //! Runs Redis commands at the owners of their keys.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
-use swimring_forwarder::wire::{Refusal, Scope};
-use swimring_forwarder::{Outcome, Why};
-use swimring_membership::NodeId;
-use swimring_membership::codec::{self, Slice};
 use swimring_ring::KeyHash;
-use swimring_runtime::calls::retries::{Retries, is_refused_for_now};
-use swimring_runtime::calls::{CallOptions, CallResponse, Calls};
-use swimring_runtime::service::{Entry, HandlerError, Request, ServiceError};
-use swimring_runtime::transport::system::Clock;
+use swimring_runtime::calls::Calls;
+use swimring_runtime::service::{Entry, HandlerError, Request};
 use swimring_values::encode;
-use swimring_values::replica::stored::encoding::encode_long;
 use swimring_values::replica::{Access, Basis};
 use swimring_values::store::{Caller, Copied, Mode, Replica, Step, Store};
 
 use self::prepared::{Prepared, PreparedCommands};
-pub(crate) use self::shared::SharedBatch;
-use self::tickets::RecalledReplies;
-pub(crate) use self::tickets::{Ticket, Tickets};
+use super::Resources;
+use super::receipts::RecalledReplies;
+use super::scripts::{Program, Runner};
+use super::signals::{held, is_pop};
 use crate::commands::gaps::may_be_missing;
 use crate::commands::reply::Reply;
 use crate::commands::run::{Database, full, is_internal};
 use crate::commands::split::Command;
 use crate::commands::table::{Since, count_keys, find};
 use crate::commands::{inline_key, routing_key};
-use crate::delays::Timing;
-use crate::node::Common;
-use crate::scripts::{Program, Runner};
-use crate::signals::{held, is_pop};
+use crate::wire::delays::Timing;
+use crate::wire::{
+    ANSWER_BYTES_MAX, Batch, BatchReplies, COMMANDS_MAX, ReceivedBatch, SERVICE, Senders, Ticket, unix_ms,
+};
 
+mod fairness;
 mod prepared;
-mod shared;
-mod tickets;
 
-/// The service that runs commands.
-pub const SERVICE: &str = "swimring.redis";
-
-/// Commands for the keys of one node. Those with the same key hash are adjacent, and nothing else runs between them.
-#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-#[expect(clippy::exhaustive_structs, reason = "only the packages of Swimring use it")]
-pub struct Batch<'a> {
-    /// The number of the database.
-    pub database: u8,
-    /// Nothing runs unless these keys still have these versions. They have the first command's key hash.
-    #[serde(borrow)]
-    pub watched: Vec<(Slice<'a>, u64)>,
-    /// Each command with its arguments. The first argument is a key.
-    #[serde(borrow)]
-    pub commands: Vec<SmallVec<[Slice<'a>; 5]>>,
-}
-
-impl<'a> Batch<'a> {
-    /// Encodes the batch with this node's time of day. The owner judges absolute times by that, so its own clock may be wrong.
-    /// An owner with 0.1.1 uses its own clock.
-    pub fn encode(&self, clock: &Clock) -> Bytes {
-        self.encode_with(clock, &[], false, &[])
-    }
-
-    /// `is_early`: see [`signals`](crate::signals).
-    pub(crate) fn encode_with(
-        &self,
-        clock: &Clock,
-        tickets: &[(usize, Ticket)],
-        is_early: bool,
-        further_programs: &[ProgramStart<'_>],
-    ) -> Bytes {
-        let bytes = self.commands.iter().flatten().map(|argument| argument.0.len()).sum();
-        let mut body = encode_long(&(self, Some(unix_ms(clock))), self.commands.len(), bytes);
-        let has_latest_fields = is_early || !further_programs.is_empty();
-        if !tickets.is_empty() || has_latest_fields {
-            let further_clients: &[usize] = &[];
-            codec::encode(&(further_clients, tickets), &mut body);
-        }
-        if has_latest_fields {
-            codec::encode(&(is_early, further_programs), &mut body);
-        }
-        body.into()
-    }
-}
-
-/// The position in a batch at which the [`Program`] of another key hash begins, and its routing key.
-pub(crate) type ProgramStart<'a> = (usize, Slice<'a>);
-
-/// A [`Batch`] as it arrives at the owner, with the fields that later releases have appended.
-#[derive(PartialEq, Debug)]
-pub(crate) struct ReceivedBatch<'a> {
-    pub(crate) batch: Batch<'a>,
-    /// The time of day at the client's node. 0.1.1 sends none.
-    unix_ms: Option<i64>,
-    pub(crate) senders: Senders,
-    /// Since 0.1.6.
-    pub(crate) further_programs: Vec<ProgramStart<'a>>,
-}
-
-/// Whose commands a batch has.
-#[derive(PartialEq, Debug, Default)]
-pub(crate) struct Senders {
-    /// In a `SharedBatch`, the positions at which the commands of another client begin.
-    further_clients: Vec<usize>,
-    /// Since 0.1.5.
-    tickets: Tickets,
-    /// Since 0.1.6. Earlier writes of the connection have not ended, so [signals](crate::signals) must not run.
-    pub(crate) is_early: bool,
-}
-
-impl Senders {
-    fn are_several(&self) -> bool {
-        !self.further_clients.is_empty()
-    }
-
-    pub(crate) fn ticket_at(&self, position: usize) -> Option<Ticket> {
-        self.tickets.binary_search_by_key(&position, |(at, _)| *at).ok().map(|found| self.tickets[found].1)
-    }
-}
-
-impl<'a> ReceivedBatch<'a> {
-    fn decode(bytes: &'a [u8]) -> Result<Self, ServiceError> {
-        let (batch, mut rest) = codec::decode_long_prefix(bytes).map_err(|_| "these are not commands")?;
-        let unix_ms = codec::decode_appended(&mut rest);
-        let further_clients = codec::decode_appended(&mut rest);
-        let tickets = codec::decode_appended(&mut rest);
-        let is_early = codec::decode_appended(&mut rest);
-        let (further_programs, _) = codec::decode_long_prefix(rest).unwrap_or_default();
-        Ok(Self { batch, unix_ms, senders: Senders { further_clients, tickets, is_early }, further_programs })
-    }
-}
-
-/// The replies to a [`Batch`]. `None`: nothing has run, because a watched key has changed.
-///
-/// A command without a reply has not run: this node does not serve its key, a script or a rename has reserved the key, or the
-/// batch has reached a limit. The first command always has a reply, except in a `SharedBatch` and among several programs. If there are no replies at
-/// all, the owner needs the text of a script.
-pub type BatchReplies = Option<Vec<Option<Reply>>>;
-
-/// Soft limits for one batch: commands, bytes of replies, and bytes of values read and written. Beyond them, only the
-/// commands at the current key hash still run.
-pub(crate) const COMMANDS_MAX: usize = 256;
-pub(crate) const ANSWER_BYTES_MAX: usize = 1 << 20;
+/// Like [`ANSWER_BYTES_MAX`], for the bytes of values that a batch reads and writes.
 const WORK_BYTES_MAX: usize = 16 << 20;
 /// Hard limits for the commands at one key hash. They hold the store's lock, so the rest fails with `TRYAGAIN`.
 pub(crate) const TOGETHER_ANSWER_BYTES_MAX: usize = 64 << 20;
@@ -152,8 +40,8 @@ const TOGETHER_WORK_BYTES_MAX: usize = 1 << 30;
 type Few<T> = SmallVec<[T; 6]>;
 
 /// The service that runs commands.
-pub(crate) fn service(store: Store, common: &Common) -> Entry {
-    let runner = Arc::new(Runner::new(store.clone(), common));
+pub(crate) fn service(store: Store, resources: &Resources) -> Entry {
+    let runner = Arc::new(Runner::new(store.clone(), resources));
     let answer = move |request: Request| {
         let store = store.clone();
         let runner = Arc::clone(&runner);
@@ -271,7 +159,7 @@ async fn run_batch(
     };
     drop(commands);
     let answers = match replies {
-        Some(replies) => shared::encode_within(replies, bytes_max),
+        Some(replies) => fairness::encode_within(replies, bytes_max),
         None => encode(&BatchReplies::None),
     };
     let timing = Timing { received: request.received, ran: calls.clock.now() };
@@ -383,7 +271,7 @@ fn run_all(
             last_key_hash = Some(key_hash);
             database.place = key_hash;
             let has_room = count < COMMANDS_MAX && reply_bytes < ANSWER_BYTES_MAX && worked < WORK_BYTES_MAX;
-            let delays_others = is_shared && shared::is_large(database, command.key());
+            let delays_others = is_shared && fairness::is_large(database, command.key());
             decision = if !has_room || delays_others || !is_available(database, command.name()) {
                 Decision::Postpone
             } else if database.store.has_losses() {
@@ -456,78 +344,7 @@ fn passed_on(answer: Option<Bytes>) -> Result<Bytes, HandlerError> {
     answer.ok_or_else(|| "the key has moved to a node without the Redis protocol".into())
 }
 
-/// The time of day, in milliseconds since 1970.
-pub(crate) fn unix_ms(clock: &Clock) -> i64 {
-    clock.time_of_day().as_millis() as i64
-}
-
 /// The time of day at the node of a store. `None`: the node has ended.
 pub(crate) fn unix_ms_of(store: &Store) -> Option<i64> {
     store.calls().map(|calls| unix_ms(&calls.clock))
-}
-
-/// How long a member may take to answer.
-const ASK_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long to wait before a member is asked again that has just refused.
-const RETRY_AFTER: Duration = Duration::from_millis(20);
-
-/// Asks one member. `None`: it has gone meanwhile, or runs an earlier release.
-pub(crate) async fn ask(
-    calls: &Arc<Calls>,
-    member: NodeId,
-    service: &'static str,
-    idempotent: bool,
-    body: Bytes,
-) -> Option<Outcome<Bytes>> {
-    let retries = Retries::constant(RETRY_AFTER, calls.clock.now() + ASK_TIMEOUT);
-    let attempt = || {
-        CallOptions::new(service, "redis", body.clone(), ASK_TIMEOUT).at(member, Scope::Members).idempotent(idempotent)
-    };
-    let is_present = || calls.view().member(member).is_some_and(|member| member.is_in_service());
-    // A member refuses while it joins or leaves.
-    let is_retried = |response: &CallResponse| is_refused_for_now(response) && is_present();
-    match calls.call_with_retries(retries, attempt, is_retried).await.outcome {
-        Outcome::NotExecuted(no) if matches!(no.why(), Why::Refused(Refusal::NoService)) => None,
-        Outcome::NotExecuted(_) | Outcome::Unknown(_) if !is_present() => None,
-        outcome => Some(outcome),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Nodes of all later releases have to read these.
-    #[test]
-    fn the_bytes_of_each_message_stay_the_same() {
-        let commands = vec![smallvec::smallvec![Slice(b"SET"), Slice(b"k"), Slice(b"v")]];
-        let replies = vec![
-            Reply::Null,
-            Reply::Integer(5),
-            Reply::text("t"),
-            Reply::ok(),
-            Reply::error("e"),
-            Reply::Array(vec![Reply::Null]),
-            Reply::Map(vec![(Reply::Null, Reply::Null)]),
-            Reply::NullArray,
-        ];
-        let bytes = [
-            encode(&(Batch { database: 1, watched: vec![(Slice(b"k"), 7)], commands }, Some(1_000_i64))),
-            encode(&Some(replies.into_iter().map(Some).collect::<Vec<_>>())),
-        ];
-        let hex = |bytes: &Bytes| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
-        assert_eq!(bytes.each_ref().map(hex), GOLDEN);
-        let early = [&*bytes[0], &[0, 0, 1]].concat();
-        assert!(ReceivedBatch::decode(&early).unwrap().senders.is_early);
-        let two_programs = [&*bytes[0], &[0, 0, 0], &[1, 1, 1, b't']].concat();
-        assert_eq!(ReceivedBatch::decode(&two_programs).unwrap().further_programs, [(1, Slice(b"t"))]);
-        assert_eq!(*encode(&held()), [9, 0]);
-    }
-
-    const GOLDEN: [&str; 2] = [
-        // Up to the time of day, as in 0.1.1.
-        "0101016b07010303534554016b0176\
-         01fbd007",
-        "0108010001010a010201740103024f4b01040545525220650105010001060100000107",
-    ];
 }

@@ -23,7 +23,7 @@ use self::line::{Line, Place, Supply};
 use crate::commands::blocking::Need;
 use crate::commands::streams::Stream;
 use crate::commands::{routing_key, stored_key};
-use crate::signals::{CONSUMER_COUNTS_FOR, Consumers};
+use crate::owner::signals::{CONSUMER_COUNTS_FOR, Consumers};
 
 mod line;
 

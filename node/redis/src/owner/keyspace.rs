@@ -23,17 +23,17 @@ const REUSE_FACTOR: u32 = 20;
 
 /// The keys of one database.
 #[derive(Copy, Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
-pub(super) struct KeyCount {
-    pub(super) keys: u64,
-    pub(super) expiring: u64,
+pub(crate) struct KeyCount {
+    pub(crate) keys: u64,
+    pub(crate) expiring: u64,
 }
 
 /// The keys of each database.
 #[derive(Copy, Clone, PartialEq, Debug, Default)]
-pub(super) struct Keyspace(pub(super) [KeyCount; ALL_DATABASES as usize]);
+pub(crate) struct Keyspace(pub(crate) [KeyCount; ALL_DATABASES as usize]);
 
 /// Asks for all databases. 0.1.5 sends an empty question, and knows only the sharded ones.
-pub(super) fn question() -> Bytes {
+pub(crate) fn question() -> Bytes {
     encode(&ALL_DATABASES)
 }
 
@@ -47,7 +47,7 @@ impl Keyspace {
         bytes.into()
     }
 
-    pub(super) fn decode(mut bytes: &[u8]) -> Option<Self> {
+    pub(crate) fn decode(mut bytes: &[u8]) -> Option<Self> {
         let mut keyspace = Self::default();
         for count in &mut keyspace.0 {
             if !bytes.is_empty() {
@@ -57,7 +57,7 @@ impl Keyspace {
         Some(keyspace)
     }
 
-    pub(super) fn add(&mut self, other: Self) {
+    pub(crate) fn add(&mut self, other: Self) {
         for (sum, count) in self.0.iter_mut().zip(other.0) {
             sum.keys += count.keys;
             sum.expiring += count.expiring;
@@ -67,10 +67,10 @@ impl Keyspace {
 
 /// The last count, and until when it is reused.
 #[derive(Debug, Default)]
-pub(super) struct CachedKeyspace(Mutex<Option<(Keyspace, Instant)>>);
+pub(crate) struct CachedKeyspace(Mutex<Option<(Keyspace, Instant)>>);
 
 impl CachedKeyspace {
-    pub(super) async fn or_count(&self, count: impl Future<Output = Keyspace>) -> Keyspace {
+    pub(crate) async fn or_count(&self, count: impl Future<Output = Keyspace>) -> Keyspace {
         let mut cache = self.0.lock().await;
         let started = Instant::now();
         if let Some((keyspace, _)) = cache.filter(|(_, until)| started < *until) {
@@ -82,7 +82,7 @@ impl CachedKeyspace {
     }
 }
 
-pub(super) fn service(store: Store) -> Entry {
+pub(crate) fn service(store: Store) -> Entry {
     let answer = move |request: Request| {
         let store = store.clone();
         async move { Ok::<_, ServiceError>(count_own(&store).await.encode_for(&request.body)) }
@@ -91,7 +91,7 @@ pub(super) fn service(store: Store) -> Entry {
 }
 
 /// Counts the keys that this node serves. Does not wait for keys that are moving here.
-pub(super) async fn count_own(store: &Store) -> Keyspace {
+pub(crate) async fn count_own(store: &Store) -> Keyspace {
     let count = |replica: &mut Replica| {
         let counts = replica.count_keys(store.now().unwrap_or_default());
         let of = |counts: &KeyCounts, database: usize| KeyCount {

@@ -10,8 +10,8 @@ use swimring_values::store::Mode;
 use super::running::Ending;
 use super::{Commit, Finished, Program, Runner, STEPS_AT_ONCE, Tier, finish};
 use crate::commands::reply::Reply;
-use crate::delays::Timing;
-use crate::service::ANSWER_BYTES_MAX;
+use crate::wire::ANSWER_BYTES_MAX;
+use crate::wire::delays::Timing;
 
 impl Runner {
     /// Returns the encoded replies to the steps of all programs, once their changes have their copies.

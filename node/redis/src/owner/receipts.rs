@@ -1,24 +1,12 @@
 //! The owner's side of writes that may be repeated: it runs each once, and answers later attempts from its receipt.
 
-use serde::{Deserialize, Serialize};
 use swimring_membership::codec;
 use swimring_ring::KeyHash;
-use swimring_values::replica::stored::receipts::{Recalled, WriteId};
+use swimring_values::replica::stored::receipts::Recalled;
 use swimring_values::store::Replica;
 
-use super::BatchReplies;
 use crate::commands::reply::Reply;
-
-/// Accompanies the adjacent commands of one client at one key hash.
-#[derive(Copy, Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct Ticket {
-    pub(crate) id: WriteId,
-    /// Whether an earlier attempt may have run, or may still arrive.
-    pub(crate) is_repeated: bool,
-}
-
-/// Each with the position of its first command in a batch.
-pub(crate) type Tickets = Vec<(usize, Ticket)>;
+use crate::wire::{BatchReplies, Ticket};
 
 impl Ticket {
     /// The replies of an earlier attempt, if the commands must not run again. They are missing if they were too long to keep.
