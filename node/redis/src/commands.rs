@@ -16,6 +16,7 @@ pub mod number;
 pub mod outbox;
 pub mod parser;
 pub mod pattern;
+pub(crate) mod refusal;
 pub mod renames;
 pub mod reply;
 pub mod run;

@@ -29,10 +29,8 @@ pub(crate) fn client_refused() {
     counter!(REDIS_CLIENTS_REFUSED).increment(1);
 }
 
-pub(crate) fn refused_by_full_store(commands: usize) {
-    if commands > 0 {
-        counter!(REDIS_FULL).increment(commands as u64);
-    }
+pub(crate) fn refused_by_full_store() {
+    counter!(REDIS_FULL).increment(1);
 }
 
 /// Counts a pub/sub message that does not fit into the outbox for a member.

@@ -11,4 +11,5 @@ mod asking;
 mod batch;
 pub(crate) mod delays;
 pub(crate) mod parcels;
+pub(crate) mod replies;
 mod shared;

@@ -8,18 +8,14 @@ use swimring_membership::codec::Blob;
 use super::keyed::{self, Keyed, Origin};
 use crate::clients::context::Redis;
 use crate::commands::blocking::{Blocking, Wait};
+use crate::commands::refusal::{Answer, Answered};
 use crate::commands::reply::Reply;
 use crate::commands::routing_key;
-use crate::commands::run::CommandResult;
 use crate::commands::split::Command;
 use crate::owner::waiting::Waiter;
 
 /// `interrupted` ends the wait like a timeout. It never cancels an attempt, whose element would be lost.
-pub(super) async fn run(
-    origin: Origin<'_>,
-    mut command: Blocking,
-    interrupted: impl Future<Output = ()>,
-) -> CommandResult {
+pub(super) async fn run(origin: Origin<'_>, mut command: Blocking, interrupted: impl Future<Output = ()>) -> Answered {
     let Origin { redis, database, .. } = origin;
     let since_us = redis.calls().clock.time_of_day().as_micros() as u64;
     let timeout = match command.wait {
@@ -60,25 +56,25 @@ async fn woken(redis: &Redis, waiter: Waiter) {
     }
 }
 
-async fn run_all(origin: Origin<'_>, commands: impl IntoIterator<Item = Command>) -> Vec<Reply> {
+async fn run_all(origin: Origin<'_>, commands: impl IntoIterator<Item = Command>) -> Vec<Answer> {
     let commands = Vec::from_iter(commands.into_iter().map(Keyed::of));
     keyed::run(origin, &commands).await
 }
 
-async fn attempt(origin: Origin<'_>, command: &mut Blocking) -> Result<Option<Reply>, Reply> {
+async fn attempt(origin: Origin<'_>, command: &mut Blocking) -> Result<Option<Reply>, Answer> {
     if command.is_read() { read(origin, command).await } else { take(origin, command).await }
 }
 
-async fn read(origin: Origin<'_>, command: &mut Blocking) -> Result<Option<Reply>, Reply> {
+async fn read(origin: Origin<'_>, command: &mut Blocking) -> Result<Option<Reply>, Answer> {
     let attempts = Vec::from_iter((0..command.keys.len()).map(|at| command.attempt(at)));
     let mut findings = Vec::new();
     for (at, reply) in run_all(origin, attempts).await.into_iter().enumerate() {
-        findings.extend(command.finding(at, reply)?);
+        findings.extend(command.finding(at, reply.into_result()?)?);
     }
     Ok(command.answer(findings))
 }
 
-async fn take(origin: Origin<'_>, command: &mut Blocking) -> Result<Option<Reply>, Reply> {
+async fn take(origin: Origin<'_>, command: &mut Blocking) -> Result<Option<Reply>, Answer> {
     let waits = command.wait != Wait::Never;
     let has_no_taker = || waits && origin.has_gone();
     for at in candidates(origin, command).await {
@@ -87,7 +83,7 @@ async fn take(origin: Origin<'_>, command: &mut Blocking) -> Result<Option<Reply
         }
         // A pop is repeated even if its client goes, because only its reply says what to put back.
         let client = origin.client.filter(|_| !(waits && command.is_pop()));
-        let reply = run_all(Origin { client, ..origin }, [command.attempt(at)]).await.pop().unwrap_or_default();
+        let reply = keyed::run_one(Origin { client, ..origin }, Keyed::of(command.attempt(at))).await?;
         if has_no_taker()
             && let Some(push) = command.undo(at, &reply)
         {
@@ -106,11 +102,13 @@ async fn candidates(origin: Origin<'_>, command: &Blocking) -> Vec<usize> {
     }
     let questions = Vec::from_iter(command.keys.iter().map(|key| vec!["EXISTS".into(), key.clone()]));
     let replies = run_all(origin, questions).await;
-    (0..replies.len()).filter(|at| replies[*at] != Reply::Integer(0)).collect()
+    (0..replies.len()).filter(|at| replies[*at] != Reply::Integer(0).into()).collect()
 }
 
 async fn put_back(origin: Origin<'_>, push: Command) {
-    if let Some(Reply::Error(problem)) = run_all(Origin { client: None, ..origin }, [push]).await.pop() {
+    if let Err(failure) = keyed::run_one(Origin { client: None, ..origin }, Keyed::of(push)).await
+        && let Reply::Error(problem) = failure.into_reply()
+    {
         tracing::warn!(problem, "a Redis client has gone during a blocking pop, and its element could not be put back");
     }
 }

@@ -3,15 +3,18 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use swimring_forwarder::{Outcome, Unknown, Why};
-use swimring_membership::codec::{self, Slice};
+use swimring_forwarder::{Outcome, Why};
+use swimring_membership::codec::Slice;
 use swimring_runtime::calls::retries::is_transient;
 use swimring_runtime::calls::{CallOptions, Calls};
 use swimring_runtime::host::CALL_TIMEOUT;
 
+use crate::commands::refusal::{Answer, Refusal};
 use crate::commands::reply::Reply;
 use crate::commands::split::Command;
-use crate::wire::{Batch, BatchReplies, SERVICE};
+use crate::counts;
+use crate::wire::replies::{self, BatchAnswers};
+use crate::wire::{Batch, SERVICE};
 use crate::wire::{delays, parcels};
 
 /// Where commands run: in a database, at the owner of a tag.
@@ -24,7 +27,7 @@ pub(super) struct Target<'a> {
 /// Why a call has brought no replies.
 #[derive(Clone)]
 pub(super) struct Failure {
-    pub(super) reply: Reply,
+    pub(super) answer: Answer,
     pub(super) kind: FailureKind,
 }
 
@@ -40,11 +43,11 @@ pub(super) enum FailureKind {
 
 impl Failure {
     pub(super) fn lost() -> Self {
-        Self { reply: may_have_run(Unknown::Lost), kind: FailureKind::MayHaveRun }
+        Self { answer: Refusal::LOST.into(), kind: FailureKind::MayHaveRun }
     }
 
     pub(super) fn other_release() -> Self {
-        Self { reply: other_release(), kind: FailureKind::Final }
+        Self { answer: other_release(), kind: FailureKind::Final }
     }
 
     pub(super) fn is_transient(&self) -> bool {
@@ -69,13 +72,13 @@ pub(super) async fn ask<'a>(
     watched: &'a [(Bytes, u64)],
     commands: impl Iterator<Item = &'a Command>,
     is_read: bool,
-) -> Result<BatchReplies, Reply> {
+) -> Result<BatchAnswers, Answer> {
     let batch = batch_of(target.database, watched, commands).encode(&calls.clock);
-    call(calls, Bytes::copy_from_slice(target.tag), batch, is_read).await.map_err(|failure| failure.reply)
+    call(calls, Bytes::copy_from_slice(target.tag), batch, is_read).await.map_err(|failure| failure.answer)
 }
 
 /// Sends an encoded [`Batch`] to the owner of `tag`.
-pub(super) async fn call(calls: &Arc<Calls>, tag: Bytes, batch: Bytes, is_read: bool) -> Result<BatchReplies, Failure> {
+pub(super) async fn call(calls: &Arc<Calls>, tag: Bytes, batch: Bytes, is_read: bool) -> Result<BatchAnswers, Failure> {
     let call = || CallOptions::new(SERVICE, tag.clone(), batch.clone(), CALL_TIMEOUT).idempotent(is_read);
     let began = calls.clock.now();
     let response = calls.call_across_failover(is_read, call).await;
@@ -85,42 +88,46 @@ pub(super) async fn call(calls: &Arc<Calls>, tag: Bytes, batch: Bytes, is_read: 
         _ if is_transient(&response) => FailureKind::Refused,
         _ => FailureKind::Final,
     };
-    let body = result(response.outcome).inspect_err(|_| delays::note_call(calls, began, &[]));
-    let mut body = body.map_err(|reply| Failure { reply, kind })?;
+    let body = result(response.outcome).inspect_err(|_| delays::note_call(calls, began, None));
+    let mut body = body.map_err(|answer| Failure { answer, kind })?;
     if parcels::is_slip(&body) {
         let Outcome::Ok(whole) = Box::pin(parcels::unwrap(calls, body)).await else { return Err(Failure::lost()) };
         body = whole;
     }
-    let (replies, appended) = codec::decode_huge_prefix(&body).map_err(|_| Failure::other_release())?;
-    delays::note_call(calls, began, appended);
-    Ok(replies)
+    let (answers, cause) = replies::decode(&body).map_err(|_| Failure::other_release())?;
+    delays::note_call(calls, began, cause);
+    Ok(answers)
 }
 
-pub(super) fn may_have_run(why: impl std::fmt::Display) -> Reply {
-    Reply::Error(format!("UNKNOWN it may have run: {why}"))
+/// Whether this is the answer to a command whose owner was lost before the deadline.
+pub(super) fn is_lost(answer: &Answer) -> bool {
+    answer.refusal() == Some(&Refusal::LOST)
 }
 
-/// Whether this is the error of a command whose owner was lost before the deadline.
-pub(super) fn is_lost(error: &Reply) -> bool {
-    *error == Failure::lost().reply
+pub(super) fn other_release() -> Answer {
+    Reply::error("the owner of the key runs another release").into()
 }
 
-pub(super) fn other_release() -> Reply {
-    Reply::error("the owner of the key runs another release")
-}
-
-/// The answer of another node, or why there is none, in words that say whether the command may have run.
-pub(super) fn result(outcome: Outcome<Bytes>) -> Result<Bytes, Reply> {
+/// The answer of another node, or why there is none.
+pub(super) fn result(outcome: Outcome<Bytes>) -> Result<Bytes, Answer> {
     match outcome {
         Outcome::Ok(body) => Ok(body),
-        Outcome::Executed(error) => Err(Reply::error(String::from_utf8_lossy(&error))),
+        Outcome::Executed(error) => Err(Reply::error(String::from_utf8_lossy(&error)).into()),
         Outcome::NotExecuted(why) if why.why() == Why::NoOwner => Err(not_joined(why)),
-        Outcome::NotExecuted(why) => Err(Reply::Error(format!("TRYAGAIN it has not run: {why}"))),
-        Outcome::Unknown(why) => Err(may_have_run(why)),
+        Outcome::NotExecuted(why) => Err(Refusal::NotRun(why.to_string()).into()),
+        Outcome::Unknown(why) => Err(Refusal::Unanswered(why).into()),
     }
 }
 
-/// The answer of a node that could not join its cluster in time. Client libraries know the code, and some repeat the command.
-pub(super) fn not_joined(why: impl std::fmt::Display) -> Reply {
-    Reply::Error(format!("LOADING it has not run: {why}"))
+/// The answer of a node that could not join its cluster in time.
+pub(super) fn not_joined(why: impl std::fmt::Display) -> Answer {
+    Refusal::NotJoined(why.to_string()).into()
+}
+
+/// The last step of an answer that goes to a client.
+pub(super) fn final_reply(answer: Answer) -> Reply {
+    if answer.refusal() == Some(&Refusal::FULL) {
+        counts::refused_by_full_store();
+    }
+    answer.into_reply()
 }

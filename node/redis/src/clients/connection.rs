@@ -15,12 +15,13 @@ use tokio::time::Instant;
 
 use super::backlog::{self, Sent};
 use super::buffers::{self, Received, Share};
+use super::calling::final_reply;
 use super::list::Stage;
 use super::pacing::{self, SHORT_WEIGHT_MAX};
-use super::pipeline::refusal_after;
 use super::session::{Event, Session};
 use super::stream::{Socket, Stream, WRITE_TIMEOUT};
 use crate::commands::parser::{CommandLimits, Malformed, Parser};
+use crate::commands::refusal::Answer;
 use crate::commands::reply::Reply;
 use crate::commands::split::Command;
 
@@ -399,12 +400,12 @@ async fn answer(session: &mut Session, socket: Socket<'_>, commands: &mut VecDeq
 }
 
 /// A client that is sent away gets no errors for this node's state. Libraries repeat a command only after a lost connection.
-fn write_replies(session: &Session, replies: impl IntoIterator<Item = Reply>, output: &mut Vec<u8>) {
-    for reply in replies {
-        if session.is_dismissed() && refusal_after(&reply).is_some() {
+fn write_replies(session: &Session, answers: impl IntoIterator<Item = Answer>, output: &mut Vec<u8>) {
+    for answer in answers {
+        if answer.refusal().is_some() && session.is_dismissed() {
             return;
         }
-        reply.write(session.is_resp3(), output);
+        final_reply(answer).write(session.is_resp3(), output);
     }
 }
 

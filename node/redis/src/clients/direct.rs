@@ -12,6 +12,7 @@ use super::pipeline::{Pipeline, Queued};
 use super::pubsub::{self, Subscriptions};
 use crate::clients::context::Redis;
 use crate::commands::blocking::Blocking;
+use crate::commands::refusal::Answer;
 use crate::commands::reply::Reply;
 use crate::commands::split::Command;
 use crate::rdb::Record;
@@ -40,7 +41,7 @@ impl DirectClient {
         let mut pipeline = Pipeline::default();
         pipeline.push_transaction(self.origin(), commands.collect());
         match pipeline.advance(self.origin()).await.pop() {
-            Some(Reply::Array(replies)) => replies,
+            Some(Answer::Given(Reply::Array(replies))) => replies,
             _ => unreachable!("a single transaction runs to its end"),
         }
     }
@@ -49,14 +50,14 @@ impl DirectClient {
     pub async fn blocking(&self, name: &str, arguments: &[&str]) -> Reply {
         let result = match Blocking::parse(0, name, &words(arguments)) {
             Ok(command) => blocked::run(self.origin(), command, std::future::pending()).await,
-            Err(error) => Err(error),
+            Err(error) => Err(error.into()),
         };
-        result.unwrap_or_else(|error| error)
+        result.unwrap_or_else(Answer::into_reply)
     }
 
     /// Runs `PUBLISH`.
     pub async fn publish(&self, channel: &str, text: &str) -> Reply {
-        pubsub::run(&self.0, "PUBLISH", &words(&[channel, text])).await.unwrap_or_else(|error| error)
+        pubsub::run(&self.0, "PUBLISH", &words(&[channel, text])).await.unwrap_or_else(Answer::into_reply)
     }
 
     /// Runs `SUBSCRIBE`, and returns the messages. Each subscriber of a node needs its own `id`.
@@ -65,7 +66,7 @@ impl DirectClient {
     /// If the node has not joined its cluster.
     pub async fn subscribe(&self, id: u64, channel: &str) -> Result<BoxStream<'static, Arc<Reply>>, Reply> {
         let mut subscriptions = Subscriptions::new(self.0.clone(), id);
-        subscriptions.change("SUBSCRIBE", &words(&[channel])).await?;
+        subscriptions.change("SUBSCRIBE", &words(&[channel])).await.map_err(Answer::into_reply)?;
         let next = async |mut subscriptions: Subscriptions| Some((subscriptions.next().await?, subscriptions));
         Ok(Box::pin(unfold(subscriptions, next)))
     }

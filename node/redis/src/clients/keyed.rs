@@ -14,9 +14,9 @@ use swimring_values::store::{Copied, Store};
 
 pub(super) use self::batches::Part;
 use self::batches::{OwnerBatch, group_by_owner};
-use self::releasing::Answered;
+use self::releasing::LongReply;
 pub(crate) use self::releasing::Releases;
-use super::calling::{self, Failure, FailureKind, is_lost, may_have_run, result};
+use super::calling::{Failure, FailureKind, final_reply, is_lost, result};
 use super::list::Client;
 use super::pacing::{self, SHORT_WEIGHT_MAX};
 use super::pipeline::Effect;
@@ -24,6 +24,7 @@ use super::repeating::{self, Repetition, TakenId};
 use super::sharing::{self, Route};
 use crate::clients::context::Redis;
 use crate::commands::blocking::streams_as_map;
+use crate::commands::refusal::{Answer, Answered, Refusal};
 use crate::commands::reply::Reply;
 use crate::commands::routing_key;
 use crate::commands::run::{MEMORY, VERSION, is_internal};
@@ -118,12 +119,17 @@ impl Keyed {
     }
 
     /// Takes the answers to its parts, and joins them.
-    pub(super) fn answer(&self, answers: &mut impl Iterator<Item = Reply>) -> Reply {
+    pub(super) fn answer(&self, answers: &mut impl Iterator<Item = Answer>) -> Answer {
         let answer = match self.join {
             Join::Only => answers.next().unwrap_or_default(),
-            join => split::answer(&self.definition.spec, join, answers.take(self.parts.len()).collect()),
+            join => split::answer_or_refusal(&self.definition.spec, join, answers.take(self.parts.len()).collect()),
         };
-        if self.step.as_ref().is_some_and(|step| step.answers_with_map) { streams_as_map(answer) } else { answer }
+        match answer {
+            Answer::Given(reply) if self.step.as_ref().is_some_and(|step| step.answers_with_map) => {
+                streams_as_map(reply).into()
+            }
+            other => other,
+        }
     }
 
     pub(super) fn effect(&self) -> Effect {
@@ -162,7 +168,7 @@ impl Keyed {
 struct Progress<'a> {
     origin: Origin<'a>,
     watched: &'a [(Bytes, u64)],
-    answers: Vec<Reply>,
+    answers: Vec<Answer>,
     answer_bytes: usize,
     /// Beyond this, the further parts do not run.
     answer_bytes_max: usize,
@@ -175,18 +181,26 @@ struct Progress<'a> {
     repeated_until: Instant,
     /// The changes at this node that still lack copies.
     copied: Vec<Copied>,
-    long_replies: Vec<Answered>,
+    long_replies: Vec<LongReply>,
 }
 
 /// Runs commands. Those on the same keys run in order, and all others at the same time.
-pub(super) async fn run(origin: Origin<'_>, commands: &[Keyed]) -> Vec<Reply> {
+pub(super) async fn run(origin: Origin<'_>, commands: &[Keyed]) -> Vec<Answer> {
     join_answers(commands, run_parts(origin, parts_of(origin, commands), ANSWER_BYTES_MAX).await)
 }
 
+pub(super) async fn run_one(origin: Origin<'_>, command: Keyed) -> Answered {
+    run(origin, &[command]).await.pop().unwrap_or_default().into_result()
+}
+
 /// Runs a transaction whose keys all have one key hash, unless a watched key has changed.
-pub(super) async fn run_watched(origin: Origin<'_>, watched: &[(Bytes, u64)], commands: &[Keyed]) -> Reply {
-    let answers = run_once(origin, watched, parts_of(origin, commands), ANSWER_BYTES_MAX).await;
-    answers.map_or_else(|instead| instead, |answers| Reply::Array(join_answers(commands, answers)))
+pub(super) async fn run_watched(
+    origin: Origin<'_>,
+    watched: &[(Bytes, u64)],
+    commands: &[Keyed],
+) -> Result<Vec<Reply>, Answer> {
+    let answers = run_once(origin, watched, parts_of(origin, commands), ANSWER_BYTES_MAX).await?;
+    Ok(join_answers(commands, answers).into_iter().map(final_reply).collect())
 }
 
 fn parts_of<'a>(origin: Origin<'_>, commands: &'a [Keyed]) -> Vec<Part<'a>> {
@@ -199,13 +213,13 @@ fn parts_of<'a>(origin: Origin<'_>, commands: &'a [Keyed]) -> Vec<Part<'a>> {
     parts
 }
 
-fn join_answers(commands: &[Keyed], answers: Vec<Reply>) -> Vec<Reply> {
+fn join_answers(commands: &[Keyed], answers: Vec<Answer>) -> Vec<Answer> {
     let mut answers = answers.into_iter();
     commands.iter().map(|command| command.answer(&mut answers)).collect()
 }
 
-/// Returns the answer to each part. Once these have `bytes_max`, the others are [`too_long`].
-pub(super) async fn run_parts(origin: Origin<'_>, parts: Vec<Part<'_>>, bytes_max: usize) -> Vec<Reply> {
+/// Returns the answer to each part. Once these have `bytes_max`, the others are refused.
+pub(super) async fn run_parts(origin: Origin<'_>, parts: Vec<Part<'_>>, bytes_max: usize) -> Vec<Answer> {
     let count = parts.len();
     let reads = parts.iter().all(Part::is_read).then(|| parts.clone());
     let mut answers = run_once(origin, &[], parts, bytes_max).await;
@@ -222,7 +236,7 @@ async fn run_once(
     watched: &[(Bytes, u64)],
     mut parts: Vec<Part<'_>>,
     bytes_max: usize,
-) -> Result<Vec<Reply>, Reply> {
+) -> Result<Vec<Answer>, Answer> {
     // The sort is stable, so the commands at one key hash keep their order.
     parts.sort_by_key(|part| part.key_hash);
     let _ids = plan_repetitions(origin, &mut parts);
@@ -271,7 +285,7 @@ pub(super) async fn run_single(
     database: u8,
     definition: &Definition,
     command: &Command,
-) -> Option<Reply> {
+) -> Option<Answer> {
     let is_read = definition.spec.is_read;
     let is_repeated = || are_repeated(redis, database, [(definition, command)].into_iter());
     if !is_read && is_repeated() || !sharing::takes(redis, [command].into_iter()) {
@@ -287,7 +301,7 @@ pub(super) async fn run_single(
         return match replies {
             Ok(mut replies) => replies.pop()?,
             Err(failure) if is_read && failure.is_transient() && is_repeated() => None,
-            Err(failure) => Some(failure.reply),
+            Err(failure) => Some(failure.answer),
         };
     }
     let store = redis.store().filter(|_| redis.calls().is_confirmed_now(&view))?;
@@ -306,7 +320,7 @@ impl<'a> Progress<'a> {
         Self {
             origin,
             watched,
-            answers: vec![Reply::Null; parts.len()],
+            answers: vec![Answer::default(); parts.len()],
             answer_bytes: 0,
             answer_bytes_max,
             left: parts,
@@ -318,7 +332,7 @@ impl<'a> Progress<'a> {
         }
     }
 
-    async fn run(&mut self) -> Result<(), Reply> {
+    async fn run(&mut self) -> Result<(), Answer> {
         let redis = self.origin.redis;
         let is_long = pacing::weight(self.left.iter().map(|part| part.command)) + self.watched.len() > SHORT_WEIGHT_MAX;
         let mut pause = Duration::ZERO;
@@ -341,7 +355,7 @@ impl<'a> Progress<'a> {
     }
 
     /// Also waits for the copies. Otherwise they would pile up ahead of those of other clients.
-    async fn run_step(&mut self, batches: Vec<OwnerBatch<'a>>) -> Result<(), Reply> {
+    async fn run_step(&mut self, batches: Vec<OwnerBatch<'a>>) -> Result<(), Answer> {
         let weight = pacing::weight(batches.iter().flat_map(|batch| &batch.parts).map(|part| part.command));
         let step = async {
             self.send(batches.into_iter()).await?;
@@ -351,7 +365,7 @@ impl<'a> Progress<'a> {
     }
 
     /// Runs the batches for this node without a call, and sends the others at the same time.
-    async fn send(&mut self, batches: impl Iterator<Item = OwnerBatch<'a>>) -> Result<(), Reply> {
+    async fn send(&mut self, batches: impl Iterator<Item = OwnerBatch<'a>>) -> Result<(), Answer> {
         let Origin { redis, database, .. } = self.origin;
         let view = redis.host().view();
         let calls = redis.calls();
@@ -360,9 +374,9 @@ impl<'a> Progress<'a> {
         for batch in batches {
             let may_have_run = batch.parts.iter().any(|part| part.repetition.may_have_run());
             if self.answer_bytes > if may_have_run { ANSWER_BYTES_MAX } else { self.answer_bytes_max } {
-                self.fail(&batch.parts, &too_long());
+                self.fail(&batch.parts, &Refusal::TooLong.into());
             } else if may_have_run && self.may_have_outlived_receipts() {
-                self.fail(&batch.parts, &calling::may_have_run(Unknown::Deadline));
+                self.fail(&batch.parts, &Refusal::Unanswered(Unknown::Deadline).into());
             } else if runs_locally
                 && batch.owner == Some(view.me().node)
                 && !batch.needs_call()
@@ -384,7 +398,7 @@ impl<'a> Progress<'a> {
             match replies {
                 Ok(Some(replies)) => self.take_answers(batch.parts, replies),
                 // A watched key has changed.
-                Ok(None) => return Err(Reply::NullArray),
+                Ok(None) => return Err(Reply::NullArray.into()),
                 Err(failure) => self.take_failure(&batch.parts, &failure)?,
             }
         }
@@ -397,7 +411,7 @@ impl<'a> Progress<'a> {
     }
 
     /// Takes the answers to commands, and keeps the commands without one.
-    fn take_answers(&mut self, parts: Vec<Part<'a>>, replies: impl IntoIterator<Item = Option<Reply>>) {
+    fn take_answers(&mut self, parts: Vec<Part<'a>>, replies: impl IntoIterator<Item = Option<Answer>>) {
         let mut replies = replies.into_iter();
         for together in parts.chunk_by(Part::is_beside) {
             for part in together {
@@ -411,34 +425,35 @@ impl<'a> Progress<'a> {
                 && together.iter().map(|part| self.answers[part.answer].bytes()).sum::<usize>() > KEPT_ANSWER_BYTES_MAX
             {
                 self.long_replies
-                    .push(Answered { tag: Bytes::copy_from_slice(of.routing_key(self.origin.database, command)), id });
+                    .push(LongReply { tag: Bytes::copy_from_slice(of.routing_key(self.origin.database, command)), id });
             }
         }
     }
 
-    fn answer(&mut self, part: &Part<'_>, mut reply: Reply) {
-        if part.is_read() && !is_internal(&part.command[0]) && reply != signals::held() {
-            self.origin.redis.common.statistics.count_read(&reply);
-        }
-        if part.repetition.may_have_run()
-            && let Reply::Error(error) = &reply
-            && let Some((_, why)) = error.split_once(" has not run: ")
+    fn answer(&mut self, part: &Part<'_>, mut answer: Answer) {
+        if let Answer::Given(reply) = &answer
+            && part.is_read()
+            && !is_internal(&part.command[0])
+            && *reply != signals::held()
         {
-            reply = may_have_run(why);
+            self.origin.redis.common.statistics.count_read(reply);
         }
-        self.answer_bytes += reply.memory();
-        self.answers[part.answer] = reply;
+        if part.repetition.may_have_run() {
+            answer = answer.map_refusal(Refusal::after_lost_attempt);
+        }
+        self.answer_bytes += answer.memory();
+        self.answers[part.answer] = answer;
     }
 
-    fn fail(&mut self, parts: &[Part<'_>], error: &Reply) {
+    fn fail(&mut self, parts: &[Part<'_>], error: &Answer) {
         for part in parts {
             self.answer(part, error.clone());
         }
     }
 
     /// Keeps the commands of a failed call that can be sent again, and gives the error to the others.
-    fn take_failure(&mut self, parts: &[Part<'a>], failure: &Failure) -> Result<(), Reply> {
-        let has_only_writes_to_blame = is_lost(&failure.reply) && !parts.iter().all(Part::is_read);
+    fn take_failure(&mut self, parts: &[Part<'a>], failure: &Failure) -> Result<(), Answer> {
+        let has_only_writes_to_blame = is_lost(&failure.answer) && !parts.iter().all(Part::is_read);
         for together in parts.chunk_by(Part::is_beside) {
             if let Some(repetition) = self.next_attempt(together[0].repetition, failure) {
                 self.left.extend(together.iter().map(|part| Part { repetition, ..*part }));
@@ -447,10 +462,10 @@ impl<'a> Progress<'a> {
                 // A read before a write at the same key hash is not sent again: it might then see that write.
                 let reads = together.iter().rev().take_while(|part| has_only_writes_to_blame && part.is_read()).count();
                 let (failed, reads) = together.split_at(together.len() - reads);
-                self.fail(failed, &failure.reply);
+                self.fail(failed, &failure.answer);
                 self.left.extend(reads.iter().map(|part| Part { repetition: Repetition::Never, ..*part }));
             } else {
-                self.fail(together, &failure.reply);
+                self.fail(together, &failure.answer);
                 return Err(self.answers.swap_remove(0));
             }
         }
@@ -473,7 +488,7 @@ impl<'a> Progress<'a> {
 }
 
 /// Waits until changes have their copies.
-async fn wait(redis: &Redis, copied: Vec<Copied>) -> Result<(), Reply> {
+async fn wait(redis: &Redis, copied: Vec<Copied>) -> Result<(), Answer> {
     if copied.iter().all(Copied::exist) {
         return Ok(());
     }
@@ -499,8 +514,4 @@ async fn wait(redis: &Redis, copied: Vec<Copied>) -> Result<(), Reply> {
         redis.calls().requests.note_delay(now, store.cause_of_late_copies(began, now));
     }
     result(outcome).map(|_| ())
-}
-
-pub(super) fn too_long() -> Reply {
-    Reply::Error("TRYAGAIN a part has not run: the answers before it have more than 64 MiB".into())
 }

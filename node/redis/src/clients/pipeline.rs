@@ -11,13 +11,13 @@ use swimring_ring::KeyHash;
 
 pub(super) use self::order::Effect;
 use self::order::{Findings, Turn, Unit};
+use super::calling::final_reply;
 use super::keyed::{self, ANSWER_BYTES_MAX, Keyed, Origin, Part};
 use super::nodes::wait_until_joined;
 use crate::channels::Message;
 use crate::clients::context::Redis;
+use crate::commands::refusal::{Answer, OwnerRefusal, Refusal};
 use crate::commands::reply::Reply;
-use crate::commands::run::full;
-use crate::owner::service::too_much;
 use crate::owner::signals::held;
 
 mod order;
@@ -30,7 +30,7 @@ const POP_WEIGHT: usize = 8;
 
 /// A command that need not wait for the end of those before it.
 pub(super) enum Queued {
-    Answered(Reply),
+    Answered(Answer),
     ToOwners(Keyed),
     Publish(Message),
 }
@@ -52,7 +52,7 @@ pub(super) struct Pipeline {
     commands: Vec<Queued>,
     sources: Vec<Source>,
     /// For each part.
-    answers: Vec<Reply>,
+    answers: Vec<Answer>,
     /// Those whose replies were not returned yet.
     requests: VecDeque<Request>,
     returned_requests: usize,
@@ -63,21 +63,9 @@ pub(super) struct Pipeline {
     /// How many requests may run at a time. `None`: all.
     window: Option<usize>,
     /// What the signals after a failed write get.
-    refusal: Option<Reply>,
+    refusal: Option<Refusal>,
     /// The same for the commands that arrive before the client has learned of the failure.
-    own_refusal: Option<Reply>,
-}
-
-/// Whether an error is due to the cluster's state, and not to its command. Returns the reply for the signals after such a write.
-pub(super) fn refusal_after(reply: &Reply) -> Option<Reply> {
-    let Reply::Error(error) = reply else { return None };
-    match error.split(' ').next()? {
-        "OOM" => Some(full()),
-        "UNKNOWN" | "TRYAGAIN" | "LOADING" | "CLUSTERDOWN" => {
-            Some(Reply::Error("TRYAGAIN it has not run: an earlier write of this connection has failed".into()))
-        }
-        _ => None,
-    }
+    own_refusal: Option<Refusal>,
 }
 
 impl Pipeline {
@@ -96,13 +84,13 @@ impl Pipeline {
     }
 
     /// Lets the next requests follow a write that has failed.
-    pub(super) fn refuse_signals(&mut self, refusal: Reply) {
+    pub(super) fn refuse_signals(&mut self, refusal: Refusal) {
         self.findings.failed_before = Some(0);
         self.refusal = Some(refusal);
     }
 
     /// What the next signal has to get, if a write has failed since the last call.
-    pub(super) fn take_refusal(&mut self) -> Option<Reply> {
+    pub(super) fn take_refusal(&mut self) -> Option<Refusal> {
         self.own_refusal.take()
     }
 
@@ -138,7 +126,7 @@ impl Pipeline {
             let parts = SmallVec::from_slice(&[self.sources.len()]);
             units.push(Unit { number: 0, request, key_hash, effect, weight, parts });
             self.sources.push(Source { command, part });
-            self.answers.push(Reply::Null);
+            self.answers.push(Answer::default());
         };
         match &self.commands[command] {
             Queued::Answered(_) => {}
@@ -153,7 +141,7 @@ impl Pipeline {
     }
 
     /// Runs requests, and returns the replies to the first ones. Some are left only if the replies get long, or the store is full.
-    pub(super) async fn advance(&mut self, origin: Origin<'_>) -> Vec<Reply> {
+    pub(super) async fn advance(&mut self, origin: Origin<'_>) -> Vec<Answer> {
         let mut answer_bytes = 0;
         loop {
             let end = self.window.map_or(usize::MAX, |window| self.returned_requests + window);
@@ -217,11 +205,11 @@ impl Pipeline {
             Turn::Later => true,
             Turn::Never => {
                 for position in &unit.parts {
-                    self.answers[*position] = self.refusal.clone().unwrap_or_default();
+                    self.answers[*position] = self.refusal.clone().unwrap_or(Refusal::AfterFailure).into();
                 }
                 false
             }
-            Turn::Early if self.answers[unit.parts[0]] == held() => {
+            Turn::Early if self.answers[unit.parts[0]] == held().into() => {
                 self.findings.held.extend(unit.key_hash);
                 true
             }
@@ -244,14 +232,15 @@ impl Pipeline {
 
     /// Whether a unit has not run, because the replies before it were too long.
     fn has_lacked_room(&self, unit: &Unit) -> bool {
-        let first = &self.answers[unit.parts[0]];
-        matches!(first, Reply::Error(_)) && [keyed::too_long(), too_much()].contains(first)
+        matches!(
+            self.answers[unit.parts[0]].refusal(),
+            Some(Refusal::TooLong | Refusal::ByOwner(OwnerRefusal::TooMuch))
+        )
     }
 
     /// A full store refuses a program as a whole. Returns the key hashes at which that has hit several requests.
     fn refused_together(&self, turns: &[Turn]) -> Vec<KeyHash> {
-        let is_full =
-            |position: &usize| matches!(&self.answers[*position], Reply::Error(why) if why.starts_with("OOM"));
+        let is_full = |position: &usize| self.answers[*position].refusal() == Some(&Refusal::FULL);
         let is_in_program = |position: &usize| matches!(&self.commands[self.sources[*position].command], Queued::ToOwners(keyed) if keyed.is_in_program());
         let sent = self.units.iter().zip(turns).filter(|(_, turn)| matches!(turn, Turn::Now | Turn::Early));
         let sent = sent.map(|(unit, _)| unit);
@@ -269,9 +258,8 @@ impl Pipeline {
         if unit.effect == Effect::Reads || unit.key_hash.is_none() {
             return;
         }
-        let Some(refusal) = unit.parts.iter().find_map(|position| refusal_after(&self.answers[*position])) else {
-            return;
-        };
+        let Some(refusal) = unit.parts.iter().find_map(|position| self.answers[*position].refusal()) else { return };
+        let refusal = refusal.for_later_signals();
         let first = self.findings.failed_before.get_or_insert(usize::MAX);
         *first = unit.number.min(*first);
         self.refusal = Some(refusal.clone());
@@ -279,7 +267,7 @@ impl Pipeline {
     }
 
     /// Takes the replies to the requests before the first one that has not run.
-    fn take_replies(&mut self) -> Vec<Reply> {
+    fn take_replies(&mut self) -> Vec<Answer> {
         let finished = self.units.first().map_or(self.requests.len(), |unit| unit.request - self.returned_requests);
         let mut replies = Vec::with_capacity(finished);
         while replies.len() < finished
@@ -287,7 +275,7 @@ impl Pipeline {
         {
             let mut of_commands = commands.map(|command| self.take_reply(command));
             replies.push(if is_transaction {
-                Reply::Array(of_commands.collect())
+                Reply::Array(of_commands.map(final_reply).collect()).into()
             } else {
                 of_commands.next().unwrap_or_default()
             });
@@ -299,7 +287,7 @@ impl Pipeline {
         replies
     }
 
-    fn take_reply(&mut self, command: usize) -> Reply {
+    fn take_reply(&mut self, command: usize) -> Answer {
         let left = self.answers[self.returned_answers..].iter_mut();
         let mut answers = left.map(std::mem::take).inspect(|_| self.returned_answers += 1);
         match &mut self.commands[command] {
@@ -332,7 +320,7 @@ fn join_by_key_hash(units: &mut SmallVec<[Unit; 1]>) {
 }
 
 /// Sends messages in their order, and returns how many subscribers each has reached.
-async fn publish(redis: &Redis, messages: Vec<&Message>) -> Vec<Reply> {
+async fn publish(redis: &Redis, messages: Vec<&Message>) -> Vec<Answer> {
     if messages.is_empty() {
         return Vec::new();
     }
@@ -341,5 +329,5 @@ async fn publish(redis: &Redis, messages: Vec<&Message>) -> Vec<Reply> {
     }
     let sent =
         messages.into_iter().map(|message| redis.common.resources.channels.publish(redis.calls(), message.clone()));
-    join_all(sent).await.into_iter().map(|receivers| Reply::Integer(receivers as i64)).collect()
+    join_all(sent).await.into_iter().map(|receivers| Reply::Integer(receivers as i64).into()).collect()
 }

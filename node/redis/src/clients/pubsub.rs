@@ -11,6 +11,7 @@ use super::quota::{LIMITS_IN_WORDS, Quota};
 use super::session::{no_handler, unknown_subcommand};
 use crate::channels::{Bucket, Inbox, Kind, Message, PubSubRequest, PubSubResponse, SERVICE};
 use crate::clients::context::Redis;
+use crate::commands::refusal::{Answer, Answered};
 use crate::commands::reply::Reply;
 
 /// How many subscriptions of each kind a client has.
@@ -93,7 +94,7 @@ impl Subscriptions {
     }
 
     /// Runs `SUBSCRIBE`, `UNSUBSCRIBE` or one of their relatives. There is an answer for each name.
-    pub(super) async fn change(&mut self, command: &str, names: &[Bytes]) -> Result<Reply, Reply> {
+    pub(super) async fn change(&mut self, command: &str, names: &[Bytes]) -> Answered {
         let kind = match command {
             "PSUBSCRIBE" | "PUNSUBSCRIBE" => Kind::Pattern,
             "SSUBSCRIBE" | "SUNSUBSCRIBE" => Kind::Shard,
@@ -144,11 +145,11 @@ impl Subscriptions {
 }
 
 /// Runs `PUBLISH`, `SPUBLISH` or `PUBSUB`.
-pub(super) async fn run(redis: &Redis, name: &str, arguments: &[Bytes]) -> Result<Reply, Reply> {
+pub(super) async fn run(redis: &Redis, name: &str, arguments: &[Bytes]) -> Answered {
     match name {
         "PUBLISH" | "SPUBLISH" => publish(redis, message_of(name, arguments)).await,
         "PUBSUB" => inspect(redis, arguments).await,
-        _ => Err(no_handler(name)),
+        _ => Err(no_handler(name).into()),
     }
 }
 
@@ -159,13 +160,13 @@ pub(super) fn message_of(name: &str, arguments: &[Bytes]) -> Message {
 }
 
 /// Sends a message to the subscribers of all nodes. Returns how many there are.
-async fn publish(redis: &Redis, message: Message) -> Result<Reply, Reply> {
+async fn publish(redis: &Redis, message: Message) -> Answered {
     wait_until_joined(redis).await?;
     Ok(Reply::Integer(redis.common.resources.channels.publish(redis.calls(), message).await as i64))
 }
 
 /// Answers `PUBSUB`.
-async fn inspect(redis: &Redis, arguments: &[Bytes]) -> Result<Reply, Reply> {
+async fn inspect(redis: &Redis, arguments: &[Bytes]) -> Answered {
     let name = String::from_utf8_lossy(&arguments[0]).to_ascii_uppercase();
     let kind = if name.starts_with("SHARD") { Kind::Shard } else { Kind::Channel };
     match (name.trim_start_matches("SHARD"), &arguments[1..]) {
@@ -190,18 +191,18 @@ async fn inspect(redis: &Redis, arguments: &[Bytes]) -> Result<Reply, Reply> {
             let names = subscribed_names(redis, Kind::Pattern, b"*").await?;
             Ok(Reply::Integer(names.len() as i64))
         }
-        _ => Err(unknown_subcommand("PUBSUB", &name)),
+        _ => Err(unknown_subcommand("PUBSUB", &name).into()),
     }
 }
 
 /// The names of a kind that match `pattern`, and have subscribers at any member.
-async fn subscribed_names(redis: &Redis, kind: Kind, pattern: &[u8]) -> Result<OrderedSet<Vec<u8>>, Reply> {
+async fn subscribed_names(redis: &Redis, kind: Kind, pattern: &[u8]) -> Result<OrderedSet<Vec<u8>>, Answer> {
     let responses = ask_members(redis, &PubSubRequest::Names(kind, Slice(pattern))).await?;
     Ok(responses.into_iter().flat_map(|response| response.names).map(|name| name.0).collect())
 }
 
-async fn ask_members(redis: &Redis, request: &PubSubRequest<'_>) -> Result<Vec<PubSubResponse>, Reply> {
+async fn ask_members(redis: &Redis, request: &PubSubRequest<'_>) -> Result<Vec<PubSubResponse>, Answer> {
     let answers = ask_all(redis, SERVICE, &encode(request)).await?;
     let responses = answers.iter().map(|answer| codec::decode_long(answer));
-    responses.collect::<Result<_, _>>().map_err(|_| Reply::error("a member runs another release"))
+    responses.collect::<Result<_, _>>().map_err(|_| Reply::error("a member runs another release").into())
 }

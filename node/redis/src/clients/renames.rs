@@ -22,6 +22,7 @@ use tokio::time::{sleep, timeout};
 
 use super::calling::{Target, ask, other_release, result};
 use crate::clients::context::Redis;
+use crate::commands::refusal::{Answer, Answered, Refusal as Refused};
 use crate::commands::renames::{DUMP, RESTORE, no_such_key};
 use crate::commands::reply::Reply;
 use crate::commands::run::{VERSION, syntax_error};
@@ -64,7 +65,7 @@ pub(super) fn is_apart(database: u8, command: &Command) -> bool {
     !live_together(database, &command[1..3]) || names_database
 }
 
-pub(super) async fn run(redis: &Redis, name: &str, database: u8, command: &Command) -> Result<Reply, Reply> {
+pub(super) async fn run(redis: &Redis, name: &str, database: u8, command: &Command) -> Answered {
     let calls = redis.calls();
     let transfer = Transfer::parse(name, database, command)?;
     redis.check_database(transfer.target.database)?;
@@ -78,7 +79,9 @@ pub(super) async fn run(redis: &Redis, name: &str, database: u8, command: &Comma
         Outcome::NotExecuted(refusal) if refusal.why() == Why::Refused(Refusal::NoService) => {
             transfer.rename(calls).await
         }
-        outcome => codec::decode_long(&result(outcome)?).map_err(|_| other_release()),
+        outcome => {
+            codec::decode_long(&result(outcome)?).map(Answer::by_text).map_err(|_| other_release())?.into_result()
+        }
     }
 }
 
@@ -94,7 +97,7 @@ pub(crate) fn service(store: Store) -> Entry {
                 return Ok(answer);
             }
             let calls = store.calls().ok_or("the node has ended")?;
-            let reply = transfer.rename(&calls).await.unwrap_or_else(|error| error);
+            let reply = transfer.rename(&calls).await.unwrap_or_else(Answer::into_reply);
             Ok::<_, HandlerError>(encode(&reply))
         }
     };
@@ -119,9 +122,9 @@ impl Transfer {
         Ok(transfer)
     }
 
-    async fn rename(&self, calls: &Arc<Calls>) -> Result<Reply, Reply> {
+    async fn rename(&self, calls: &Arc<Calls>) -> Answered {
         let version = match self.copy(calls, self.replaces).await? {
-            Copying::NoSource => return Err(no_such_key()),
+            Copying::NoSource => return Err(no_such_key().into()),
             Copying::TargetExists => return Ok(Reply::Integer(0)),
             Copying::Done(version) => version,
         };
@@ -129,14 +132,14 @@ impl Transfer {
             Ok(Ok(())) if self.replaces => Ok(Reply::ok()),
             Ok(Ok(())) => Ok(Reply::Integer(1)),
             Ok(Err(_)) | Err(_) => {
-                Err(Reply::Error("UNKNOWN the new name has the value, and another name may have it too".into()))
+                Err(Refused::InDoubt("the new name has the value, and another name may have it too".into()).into())
             }
         }
     }
 
     /// Deletes the source once the target has its latest version. Despite the reservation, the source can change: by another rename, after
     /// it has moved to another owner, or at an owner with 0.1.2.
-    async fn remove_source(&self, calls: &Arc<Calls>, mut version: u64) -> Result<(), Reply> {
+    async fn remove_source(&self, calls: &Arc<Calls>, mut version: u64) -> Result<(), Answer> {
         let mut pause = BACKOFF.pause(0);
         while !self.source.delete_unless_changed(calls, version).await? {
             // Two renames in opposite directions would change each other's source for ever. One lets the other finish.
@@ -145,13 +148,13 @@ impl Transfer {
                 pause = BACKOFF.after(pause);
             }
             let replaces = true;
-            let Copying::Done(later) = self.copy(calls, replaces).await? else { return Err(no_such_key()) };
+            let Copying::Done(later) = self.copy(calls, replaces).await? else { return Err(no_such_key().into()) };
             version = later;
         }
         Ok(())
     }
 
-    async fn copy(&self, calls: &Arc<Calls>, replaces: bool) -> Result<Copying, Reply> {
+    async fn copy(&self, calls: &Arc<Calls>, replaces: bool) -> Result<Copying, Answer> {
         let dump = match self.source.run(calls, DUMP, Vec::new()).await? {
             Reply::Null => return Ok(Copying::NoSource),
             Reply::Array(parts) => <[Reply; 3]>::try_from(parts).ok(),
@@ -182,24 +185,21 @@ impl Key {
     }
 
     /// Runs a command at the owner. The key is its first argument.
-    async fn run(&self, calls: &Arc<Calls>, name: &'static str, arguments: Vec<Bytes>) -> Result<Reply, Reply> {
+    async fn run(&self, calls: &Arc<Calls>, name: &'static str, arguments: Vec<Bytes>) -> Answered {
         let command = [self.command(name), arguments].concat();
         let answers = ask(calls, self.target(), &[], [&command].into_iter(), name == DUMP).await?;
-        match answers.into_iter().flatten().next().flatten() {
-            Some(error @ Reply::Error(_)) => Err(error),
-            reply => reply.ok_or_else(other_release),
-        }
+        answers.into_iter().flatten().next().flatten().ok_or_else(other_release)?.into_result()
     }
 
     /// Returns whether the key had this version.
-    async fn delete_unless_changed(&self, calls: &Arc<Calls>, version: u64) -> Result<bool, Reply> {
+    async fn delete_unless_changed(&self, calls: &Arc<Calls>, version: u64) -> Result<bool, Answer> {
         let watched = (Bytes::from(self.name.0.clone()), version);
         // The first command lets both pass the reservation.
         let commands = [self.command(VERSION), self.command("DEL")];
         let answers = ask(calls, self.target(), from_ref(&watched), commands.iter(), false).await?;
         match answers.map(|mut answers| answers.pop().flatten()) {
             None => Ok(false),
-            Some(Some(Reply::Integer(_))) => Ok(true),
+            Some(Some(Answer::Given(Reply::Integer(_)))) => Ok(true),
             Some(error) => Err(error.unwrap_or_else(other_release)),
         }
     }

@@ -14,13 +14,14 @@ use super::buffers::Share;
 use super::calling::not_joined;
 use super::keyed::{self, Keyed, Origin};
 use super::list::{Client, ClientState, Library, Stage};
-use super::pipeline::{Pipeline, refusal_after};
+use super::pipeline::Pipeline;
 use super::pubsub::{self, Subscriptions};
 use super::{CLIENTS_MAX, LOGIN_TIMEOUT, MOVE_SECONDS, Shared, health, info, nodes, pacing, renames, scripts, sets};
 use crate::commands::blocking::Blocking;
 use crate::commands::parser::HTTP;
+use crate::commands::refusal::{Answer, Answered, Refusal};
 use crate::commands::reply::Reply;
-use crate::commands::run::{CommandResult, integer, syntax_error, wrong_number};
+use crate::commands::run::{integer, syntax_error, wrong_number};
 use crate::commands::split::Command;
 use crate::commands::table::{self, Definition, Family, Keys, Spec, count_keys};
 use crate::commands::{any_database_of, check_key, cross_slot, live_together};
@@ -56,7 +57,7 @@ pub(super) struct Session {
     pipeline: Pipeline,
     unrecorded: Unrecorded,
     /// After a write has failed: the reply to the signals that the client has sent without knowing that.
-    refusal: Option<Reply>,
+    refusal: Option<Refusal>,
     /// A blocking command, which runs once the replies before it are sent.
     blocked: Option<Box<Blocking>>,
 }
@@ -219,27 +220,26 @@ impl Session {
     }
 
     /// Runs one short command on one key, as most clients send them, with less work than [`run`](Self::run). `None`: it has not run.
-    pub(super) async fn run_single(&mut self, command: &Command) -> Option<Reply> {
+    pub(super) async fn run_single(&mut self, command: &Command) -> Option<Answer> {
         let definition = table::definition(&command[0]).filter(|definition| definition.spec.has_one_key())?;
         let spec = &definition.spec;
         let is_plain = self.is_authenticated && self.transaction.is_none() && self.reply_mode == ReplyMode::All;
         self.check_known(definition, command).ok().filter(|()| is_plain && self.refusal.is_none())?;
         let began = self.now();
-        let reply = keyed::run_single(&self.shared.redis, self.database, definition, command).await?;
-        self.record_one(Some(definition), command, began, &reply);
+        let answer = keyed::run_single(&self.shared.redis, self.database, definition, command).await?;
+        self.record_one(Some(definition), command, began, &answer);
         self.count_commands(1);
-        if spec.is_read {
-            self.shared.redis.common.statistics.count_read(&reply);
-        } else {
-            self.refusal = refusal_after(&reply);
+        if !spec.is_read {
+            self.refusal = answer.refusal().map(Refusal::for_later_signals);
+        } else if let Answer::Given(reply) = &answer {
+            self.shared.redis.common.statistics.count_read(reply);
         }
-        count_full(std::slice::from_ref(&reply));
         self.client.note_command(spec.name);
-        Some(reply)
+        Some(answer)
     }
 
     /// Runs commands that have arrived together, and returns their answers. If these get too long, or one blocks, the last commands are left.
-    pub(super) async fn run(&mut self, commands: &mut VecDeque<Command>) -> Vec<Reply> {
+    pub(super) async fn run(&mut self, commands: &mut VecDeque<Command>) -> Vec<Answer> {
         let mut replies = Vec::new();
         let mut last = self.client.last_command();
         let mut reply_bytes = 0;
@@ -258,7 +258,7 @@ impl Session {
                 break;
             }
             replies.extend(Box::pin(self.answer_and_record(definition, command)).await);
-            reply_bytes += replies[counted..].iter().map(Reply::memory).sum::<usize>();
+            reply_bytes += replies[counted..].iter().map(Answer::memory).sum::<usize>();
             if self.is_over || commands.is_empty() || reply_bytes > keyed::ANSWER_BYTES_MAX {
                 break;
             }
@@ -267,7 +267,7 @@ impl Session {
         if self.is_over {
             commands.clear();
         }
-        self.note(last, &replies);
+        self.note(last);
         replies
     }
 
@@ -276,7 +276,7 @@ impl Session {
         &mut self,
         commands: &mut VecDeque<Command>,
         last: &mut &'static str,
-    ) -> Option<(Result<&'static Definition, Reply>, Command)> {
+    ) -> Option<(Result<&'static Definition, Answer>, Command)> {
         self.pipeline.reserve(commands.len());
         while !self.is_over
             && let Some(command) = commands.pop_front()
@@ -326,7 +326,11 @@ impl Session {
     }
 
     /// Runs a command by itself. `None`: the client wants no answer.
-    async fn answer_one(&mut self, definition: Result<&'static Definition, Reply>, command: Command) -> Option<Reply> {
+    async fn answer_one(
+        &mut self,
+        definition: Result<&'static Definition, Answer>,
+        command: Command,
+    ) -> Option<Answer> {
         let wanted = self.reply_mode;
         if wanted == ReplyMode::AllButNext {
             self.reply_mode = ReplyMode::All;
@@ -334,11 +338,11 @@ impl Session {
         let reply = self.run_one(definition, command).await;
         let is_turned_on = wanted == ReplyMode::None && self.reply_mode == ReplyMode::All;
         // The confirmations of subscriptions are messages, not answers.
-        let is_confirmation = matches!(reply, Reply::Several(_));
+        let is_confirmation = matches!(reply, Answer::Given(Reply::Several(_)));
         (wanted == ReplyMode::All || is_turned_on || is_confirmation).then_some(reply)
     }
 
-    async fn run_one(&mut self, definition: Result<&'static Definition, Reply>, command: Command) -> Reply {
+    async fn run_one(&mut self, definition: Result<&'static Definition, Answer>, command: Command) -> Answer {
         let redis = &self.shared.redis;
         let database = self.database;
         let definition = match definition {
@@ -352,33 +356,32 @@ impl Session {
         };
         let spec = &definition.spec;
         if self.queues(spec) {
-            return self.queue(command);
+            return self.queue(command).into();
         }
         let ran = match spec.keys {
             Keys::Each if sets::are_apart(database, spec, &command) => {
                 sets::run(self.origin(), spec.name, command).await
             }
-            _ if is_keyed(database, spec, &command) => Ok(self.run_alone(Keyed::new(definition, command)).await),
-            Keys::Nodes => Ok(nodes::run(redis, spec.name, database, &command).await),
+            _ if is_keyed(database, spec, &command) => self.run_alone(Keyed::new(definition, command)).await,
+            Keys::Nodes => nodes::run(redis, spec.name, database, &command).await,
             Keys::Script if definition.family == Family::Blocking => {
                 self.run_without_waiting(spec.name, &command).await
             }
             Keys::Script => match scripts::prepare(redis, database, definition, command).await {
-                Ok(script) => Ok(self.run_alone(script).await),
-                Err(error) => Err(error),
+                Ok(script) => self.run_alone(script).await,
+                Err(error) => Err(error.into()),
             },
             Keys::One if definition.family == Family::Renames => {
                 renames::run(redis, spec.name, database, &command).await
             }
-            Keys::One => Err(cross_slot()),
+            Keys::One => Err(cross_slot().into()),
             _ => self.run_here(definition, command).await,
         };
-        ran.unwrap_or_else(|error| error)
+        ran.into()
     }
 
-    /// Notes what other clients can see of this one, and counts what a full node has refused.
-    fn note(&self, command: &'static str, replies: &[Reply]) {
-        count_full(replies);
+    /// Notes what other clients can see of this one.
+    fn note(&self, command: &'static str) {
         self.client.note(ClientState {
             name: self.name.clone(),
             library: self.library.clone(),
@@ -392,33 +395,33 @@ impl Session {
         });
     }
 
-    async fn run_alone(&self, command: Keyed) -> Reply {
-        keyed::run(self.origin(), &[command]).await.pop().unwrap_or_default()
+    async fn run_alone(&self, command: Keyed) -> Answered {
+        keyed::run_one(self.origin(), command).await
     }
 
     /// Finds the command, and refuses what cannot run.
-    fn check(&mut self, command: &Command) -> Result<&'static Definition, Reply> {
+    fn check(&mut self, command: &Command) -> Result<&'static Definition, Answer> {
         let is_http = |name: &[u8]| name.eq_ignore_ascii_case(b"POST") || name.eq_ignore_ascii_case(HTTP);
         if is_http(&command[0]) {
             // A web page makes its reader's browser send this. What follows could be commands.
             self.is_over = true;
-            return Err(Reply::error("this is the Redis protocol, not HTTP"));
+            return Err(Reply::error("this is the Redis protocol, not HTTP").into());
         }
         let definition = table::definition(&command[0]);
         let needs_no_login =
             |definition: &Definition| matches!(definition.spec.name, "AUTH" | "HELLO" | "QUIT" | "RESET");
         if !self.is_authenticated && !definition.is_some_and(needs_no_login) {
-            return Err(Reply::Error("NOAUTH Authentication required.".into()));
+            return Err(Reply::Error("NOAUTH Authentication required.".into()).into());
         }
         let definition = definition.ok_or_else(|| unknown_command(command))?;
         self.check_known(definition, command)?;
         Ok(definition)
     }
 
-    fn check_known(&self, definition: &Definition, command: &Command) -> Result<(), Reply> {
+    fn check_known(&self, definition: &Definition, command: &Command) -> Result<(), Answer> {
         let spec = &definition.spec;
         if !spec.takes(command.len()) {
-            return Err(wrong_number(spec.name));
+            return Err(wrong_number(spec.name).into());
         }
         // The owner checks them too, unless it runs 0.1.2 or earlier.
         keys_of(spec, command).try_for_each(|key| check_key(key))?;
@@ -439,7 +442,7 @@ impl Session {
             let name = spec.name.to_ascii_lowercase();
             return Err(Reply::error(format_args!(
                 "Can't execute '{name}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context"
-            )));
+            )).into());
         }
         Ok(())
     }
@@ -450,7 +453,7 @@ impl Session {
     }
 
     /// Runs a command without keys.
-    async fn run_here(&mut self, definition: &Definition, command: Command) -> CommandResult {
+    async fn run_here(&mut self, definition: &Definition, command: Command) -> Answered {
         let name = definition.spec.name;
         let arguments = &command[1..];
         let redis = &self.shared.redis;
@@ -469,11 +472,11 @@ impl Session {
             | Family::Sets
             | Family::SortedSets
             | Family::Streams
-            | Family::Blocking => Err(no_handler(name)),
+            | Family::Blocking => Err(no_handler(name).into()),
         }
     }
 
-    async fn run_connection_command(&mut self, name: &str, arguments: &[Bytes]) -> CommandResult {
+    async fn run_connection_command(&mut self, name: &str, arguments: &[Bytes]) -> Answered {
         match name {
             "PING" => self.ping(arguments).await,
             "ECHO" => Ok(Reply::text(&*arguments[0])),
@@ -481,9 +484,9 @@ impl Session {
                 self.database = any_database_of(&arguments[0])?;
                 Ok(Reply::ok())
             }
-            "AUTH" => self.authenticate(arguments).await,
-            "HELLO" => self.hello(arguments, &in_upper_case(arguments)).await,
-            "CLIENT" => self.client(arguments, &in_upper_case(arguments)).await,
+            "AUTH" => Ok(self.authenticate(arguments).await?),
+            "HELLO" => Ok(self.hello(arguments, &in_upper_case(arguments)).await?),
+            "CLIENT" => Ok(self.client(arguments, &in_upper_case(arguments)).await?),
             "QUIT" => {
                 self.is_over = true;
                 Ok(Reply::ok())
@@ -492,50 +495,50 @@ impl Session {
                 self.reset().await;
                 Ok(Reply::Status("RESET".into()))
             }
-            _ => Err(no_handler(name)),
+            _ => Err(no_handler(name).into()),
         }
     }
 
-    async fn run_server_command(&self, name: &str, arguments: &[Bytes]) -> CommandResult {
+    async fn run_server_command(&self, name: &str, arguments: &[Bytes]) -> Answered {
         let words = in_upper_case(arguments);
         match name {
             "COMMAND" => Ok(info::commands(&words)),
-            "CONFIG" if words[0] != "GET" => Err(unknown_subcommand("CONFIG", &words[0])),
-            "CONFIG" if words.len() == 1 => Err(wrong_number("config|get")),
+            "CONFIG" if words[0] != "GET" => Err(unknown_subcommand("CONFIG", &words[0]).into()),
+            "CONFIG" if words.len() == 1 => Err(wrong_number("config|get").into()),
             "CONFIG" => Ok(info::config(&arguments[1..], &self.data())),
-            "CLUSTER" => Err(Reply::error("This instance has cluster support disabled")),
+            "CLUSTER" => Err(Reply::error("This instance has cluster support disabled").into()),
             "INFO" => Ok(self.info(&words).await),
             "MEMORY" => self.memory(&words, arguments).await,
-            "SLOWLOG" => self.shared.redis.common.statistics.slow_log.run(&words),
+            "SLOWLOG" => Ok(self.shared.redis.common.statistics.slow_log.run(&words)?),
             "TIME" => {
                 let now = self.shared.redis.calls().clock.time_of_day();
                 let seconds = Reply::text(now.as_secs().to_string());
                 let microseconds = Reply::text(now.subsec_micros().to_string());
                 Ok(Reply::Array(vec![seconds, microseconds]))
             }
-            _ => Err(no_handler(name)),
+            _ => Err(no_handler(name).into()),
         }
     }
 
     /// Takes `SAMPLES` and ignores it, because the owner knows the size of a collection.
-    async fn memory(&self, words: &[String], arguments: &[Bytes]) -> CommandResult {
+    async fn memory(&self, words: &[String], arguments: &[Bytes]) -> Answered {
         match Vec::from_iter(words.iter().map(String::as_str))[..] {
             ["HELP"] => return Ok(Reply::Array(vec![Reply::Status("MEMORY USAGE <key> [SAMPLES <count>]".into())])),
-            ["USAGE"] => return Err(wrong_number("memory|usage")),
+            ["USAGE"] => return Err(wrong_number("memory|usage").into()),
             ["USAGE", _] => {}
             ["USAGE", _, "SAMPLES", _] if integer(&arguments[3])? >= 0 => {}
-            ["USAGE", ..] => return Err(syntax_error()),
-            _ => return Err(unknown_subcommand("MEMORY", &words[0])),
+            ["USAGE", ..] => return Err(syntax_error().into()),
+            _ => return Err(unknown_subcommand("MEMORY", &words[0]).into()),
         }
         check_key(&arguments[1])?;
         if let Some(store) = self.shared.redis.store() {
             table::READ_MEMORY.check_release(common_commands(store))?;
         }
-        Ok(self.run_alone(Keyed::memory_of(&arguments[1])).await)
+        self.run_alone(Keyed::memory_of(&arguments[1])).await
     }
 
     /// Load balancers check with this, so it fails while the node cannot serve.
-    async fn ping(&self, arguments: &[Bytes]) -> CommandResult {
+    async fn ping(&self, arguments: &[Bytes]) -> Answered {
         if let Some(why) = health::lasting_obstacle(&self.shared.redis).await {
             return Err(not_joined(why));
         }
@@ -544,7 +547,7 @@ impl Session {
             [echo] if self.is_resp2_subscriber() => Ok(Reply::Push(vec![Reply::text("pong"), Reply::text(&**echo)])),
             [] => Ok(Reply::Status("PONG".into())),
             [echo] => Ok(Reply::text(&**echo)),
-            _ => Err(wrong_number("PING")),
+            _ => Err(wrong_number("PING").into()),
         }
     }
 
@@ -603,14 +606,6 @@ fn is_keyed(database: u8, spec: &Spec, command: &Command) -> bool {
         Keys::One | Keys::Each | Keys::Pairs => true,
         Keys::None | Keys::Nodes | Keys::Script => false,
     }
-}
-
-/// Counts what a full node has refused.
-fn count_full(replies: &[Reply]) {
-    let is_full = |reply: &&Reply| matches!(reply, Reply::Error(why) if why.starts_with("OOM"));
-    let in_transactions =
-        replies.iter().flat_map(|reply| if let Reply::Array(inner) = reply { &inner[..] } else { &[] });
-    counts::refused_by_full_store(replies.iter().chain(in_transactions).filter(is_full).count());
 }
 
 /// Client libraries probe for these commands and work without them, so they are not counted as missing.

@@ -4,8 +4,8 @@ use bytes::Bytes;
 
 use super::keyed::{self, Keyed, Origin};
 use crate::commands::live_together;
+use crate::commands::refusal::{Answer, Answered};
 use crate::commands::reply::Reply;
-use crate::commands::run::CommandResult;
 use crate::commands::split::{Command, probes_sets};
 use crate::commands::table::Spec;
 
@@ -26,7 +26,7 @@ pub(super) fn are_apart(database: u8, spec: &Spec, command: &Command) -> bool {
     probes_sets(spec.name) && !live_together(database, &command[1..])
 }
 
-pub(super) async fn run(origin: Origin<'_>, name: &str, command: Command) -> CommandResult {
+pub(super) async fn run(origin: Origin<'_>, name: &str, command: Command) -> Answered {
     let is_intersection = name == "SINTER";
     let mut sets = sizes(origin, &command[1..]).await?;
     if sets.iter().map(|(size, _)| size).sum::<i64>() <= FETCHED_MEMBERS_MAX {
@@ -49,11 +49,8 @@ pub(super) async fn run(origin: Origin<'_>, name: &str, command: Command) -> Com
     Ok(Reply::Set(members.into_iter().map(Reply::text).collect()))
 }
 
-async fn ask(origin: Origin<'_>, command: Command) -> CommandResult {
-    match keyed::run(origin, &[Keyed::of(command)]).await.pop().unwrap_or_default() {
-        error @ Reply::Error(_) => Err(error),
-        reply => Ok(reply),
-    }
+async fn ask(origin: Origin<'_>, command: Command) -> Answered {
+    keyed::run_one(origin, Keyed::of(command)).await
 }
 
 fn command_on(name: &'static str, key: &Bytes) -> Command {
@@ -61,17 +58,17 @@ fn command_on(name: &'static str, key: &Bytes) -> Command {
 }
 
 /// The number of members of each set, with its key.
-async fn sizes(origin: Origin<'_>, keys: &[Bytes]) -> Result<Vec<(i64, Bytes)>, Reply> {
+async fn sizes(origin: Origin<'_>, keys: &[Bytes]) -> Result<Vec<(i64, Bytes)>, Answer> {
     let commands = Vec::from_iter(keys.iter().map(|key| Keyed::of(command_on("SCARD", key))));
-    let with_key = |(reply, key): (Reply, &Bytes)| match reply {
-        Reply::Integer(size) => Ok((size, key.clone())),
+    let with_key = |(reply, key): (Answer, &Bytes)| match reply {
+        Answer::Given(Reply::Integer(size)) => Ok((size, key.clone())),
         error => Err(error),
     };
     keyed::run(origin, &commands).await.into_iter().zip(keys).map(with_key).collect()
 }
 
 /// Sorted.
-async fn members_of(origin: Origin<'_>, key: &Bytes) -> Result<Vec<Vec<u8>>, Reply> {
+async fn members_of(origin: Origin<'_>, key: &Bytes) -> Result<Vec<Vec<u8>>, Answer> {
     let Reply::Set(members) = ask(origin, command_on("SMEMBERS", key)).await? else { return Ok(Vec::new()) };
     let name = |member| if let Reply::Text(name) = member { Some(name.0) } else { None };
     let mut members = Vec::from_iter(members.into_iter().filter_map(name));
@@ -80,7 +77,7 @@ async fn members_of(origin: Origin<'_>, key: &Bytes) -> Result<Vec<Vec<u8>>, Rep
 }
 
 /// Whether the set has each of these members.
-async fn look_up(origin: Origin<'_>, key: &Bytes, members: &[Vec<u8>]) -> Result<Vec<bool>, Reply> {
+async fn look_up(origin: Origin<'_>, key: &Bytes, members: &[Vec<u8>]) -> Result<Vec<bool>, Answer> {
     let mut found = Vec::new();
     let mut members = members.iter().peekable();
     while members.peek().is_some() {

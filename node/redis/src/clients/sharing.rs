@@ -18,7 +18,7 @@ use tokio::sync::{Mutex, oneshot};
 use self::turn::Turns;
 use super::calling::{Failure, call};
 use crate::clients::context::Redis;
-use crate::commands::reply::Reply;
+use crate::commands::refusal::Answer;
 use crate::commands::routing_key;
 use crate::commands::split::Command;
 use crate::wire::{COMMANDS_MAX, SharedBatch, Ticket, unix_ms};
@@ -46,7 +46,7 @@ pub(super) struct Route {
 }
 
 /// The answers to the commands of one client. Commands without one have not run.
-pub(super) type Replies = Result<SmallVec<[Option<Reply>; 1]>, Failure>;
+pub(super) type Replies = Result<SmallVec<[Option<Answer>; 1]>, Failure>;
 
 /// A call that has not left yet.
 struct Call {

@@ -14,6 +14,7 @@ use swimring_runtime::lock::Lock;
 use swimring_runtime::telemetry::meter::{Ending, Meter};
 
 use super::slow_log::SlowLog;
+use crate::commands::refusal::Answer;
 use crate::commands::reply::Reply;
 use crate::commands::table::{self, Definition, Family};
 use crate::counts;
@@ -108,20 +109,23 @@ impl Statistics {
         definition: Option<&Definition>,
         began: Instant,
         took: Duration,
-        replies: &[Reply],
+        replies: &[Answer],
     ) {
         let Some(definition) = definition else {
-            for error in replies.iter().filter_map(error_in) {
-                self.count_error(calls, error);
+            for reply in replies.iter().map(Answer::as_reply) {
+                if let Some(error) = error_in(&reply) {
+                    self.count_error(calls, error);
+                }
             }
             return;
         };
         let record = self.record_of(calls, definition);
         let is_transaction = definition.family == Family::Transactions;
         let mut succeeded = replies.len() as u64;
-        for error in
-            replies.iter().filter_map(|reply| if is_transaction { first_error_in(reply) } else { error_in(reply) })
-        {
+        for reply in replies.iter().map(Answer::as_reply) {
+            let Some(error) = (if is_transaction { first_error_in(&reply) } else { error_in(&reply) }) else {
+                continue;
+            };
             let kind = self.count_error(calls, error);
             succeeded -= 1;
             record.failed.fetch_add(1, Relaxed);

@@ -12,7 +12,7 @@ use swimring_values::replica::stored::entries::Entry;
 use super::glob::Pattern;
 use super::inline_key;
 use super::reply::Reply;
-use super::run::{CommandResult, Database, full, integer, syntax_error, wrong_kind};
+use super::run::{CommandResult, Database, integer, syntax_error, wrong_kind};
 
 /// Looking at an element counts as much work as copying so many bytes.
 const ELEMENT_WORK: usize = 100;
@@ -56,11 +56,13 @@ impl<W> Database<'_, W> {
         if self.entry(key).and_then(Entry::collection).is_some() {
             drop(held);
             self.work(edits.len());
-            self.store.edit(self.now, self.place, &stored, edits, self.terms(expires)).map_err(|_| full())?;
+            self.store
+                .edit(self.now, self.place, &stored, edits, self.terms(expires))
+                .map_err(|_| self.refuse_as_full())?;
             return Ok(self.entry(key).and_then(Entry::collection).map_or(0, Collection::len));
         }
         if self.store.are_too_many(added_elements) {
-            return Err(full());
+            return Err(self.refuse_as_full());
         }
         held.apply(edits);
         match held.len() {

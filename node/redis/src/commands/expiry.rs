@@ -8,7 +8,7 @@ use swimring_values::replica::stored::collection::{Kind, is_large};
 
 use super::inline_key;
 use super::reply::Reply;
-use super::run::{CommandResult, Database, full, integer};
+use super::run::{CommandResult, Database, integer};
 
 /// The longest time to live, in milliseconds: longer than any clock runs.
 pub(crate) const TTL_MS_MAX: i64 = 1 << 43;
@@ -164,12 +164,15 @@ impl<W> Database<'_, W> {
         }
         let Some(entry) = self.entry(key) else { return Ok(()) };
         if entry.collection().is_some() {
-            return self.store.edit(self.now, self.place, &stored, &[], self.terms(expires)).map_err(|_| full());
+            return self
+                .store
+                .edit(self.now, self.place, &stored, &[], self.terms(expires))
+                .map_err(|_| self.refuse_as_full());
         }
         // The clone of a long value shares its memory, and replicas get an empty patch.
         let content = entry.content().clone();
         let written = self.store.write(self.now, self.place, content, self.terms(expires), Basis::EarlierValue);
-        written.map(drop).map_err(|_| full())
+        written.map(drop).map_err(|_| self.refuse_as_full())
     }
 }
 

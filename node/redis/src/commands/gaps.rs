@@ -3,14 +3,8 @@
 use swimring_values::replica::Basis;
 
 use super::inline_key;
-use super::reply::Reply;
 use super::run::Database;
 use super::table::count_keys;
-
-/// The answer for a key in a gap, under the majority rule.
-pub(crate) fn may_be_missing() -> Reply {
-    Reply::Error("CLUSTERDOWN it has not run: the value may be at members that cannot be reached".into())
-}
 
 impl<W> Database<'_, W> {
     /// On which basis the commands run. `None`: the majority rule refuses all of them. `basis` is what the client has read before.

@@ -8,6 +8,7 @@ use swimring_values::replica::stored::entries::{Entry, KeyValue};
 use swimring_values::replica::{Basis, Replica, WriteOptions};
 
 use super::parser::number;
+use super::refusal::{Answer, OwnerRefusal};
 use super::reply::Reply;
 use super::table::{self, Family, count_keys};
 use super::{check_key, generic, hashes, inline_key, lists, renames, sets, sorted_sets, streams, strings};
@@ -64,13 +65,17 @@ pub struct Database<'a, W> {
 impl<W> Database<'_, W> {
     /// Runs a command. `arguments` begins with its name.
     pub fn run(&mut self, arguments: &[&[u8]]) -> Reply {
-        self.run_on(Basis::Nothing, arguments, None)
+        self.answer(Basis::Nothing, arguments, None).into_reply()
     }
 
     /// Like [`run`](Self::run). `basis`: whether the client has read the key before, so that even `SET` and `DEL` depend on its value.
     /// `content`: see [`strings::content_of`].
-    pub(crate) fn run_on(&mut self, basis: Basis, arguments: &[&[u8]], content: Option<KeyValue>) -> Reply {
-        self.dispatch(basis, arguments, content).unwrap_or_else(|error| error)
+    pub(crate) fn answer(&mut self, basis: Basis, arguments: &[&[u8]], content: Option<KeyValue>) -> Answer {
+        let refused_before = self.store.refused_writes();
+        match self.dispatch(basis, arguments, content) {
+            Err(_) if self.store.refused_writes() != refused_before => OwnerRefusal::Full.into(),
+            Ok(reply) | Err(reply) => reply.into(),
+        }
     }
 
     fn dispatch(&mut self, basis: Basis, command: &[&[u8]], content: Option<KeyValue>) -> CommandResult {
@@ -167,7 +172,13 @@ impl<W> Database<'_, W> {
     ) -> Result<(), Reply> {
         self.work(content.value().len() - 1);
         let stored = self.store.write(self.now, self.place, content, self.terms(expires), basis);
-        stored.map(|_| ()).map_err(|_| full())
+        stored.map(|_| ()).map_err(|_| self.refuse_as_full())
+    }
+
+    /// The error that ends a command whose write does not fit.
+    pub(super) fn refuse_as_full(&mut self) -> Reply {
+        self.store.note_refused_write();
+        full()
     }
 
     /// Stores a value that begins with its kind.
@@ -212,7 +223,7 @@ pub(crate) fn integer(text: &[u8]) -> Result<i64, Reply> {
 
 /// The answer of a full store.
 pub(crate) fn full() -> Reply {
-    Reply::Error("OOM command not allowed when used memory > 'maxmemory'.".into())
+    OwnerRefusal::Full.reply()
 }
 
 /// The answer to a command that names a long value again and again.

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
+use super::refusal::{Answer, Refusal};
 use super::reply::Reply;
 use super::table::{Keys, Spec};
 
@@ -84,21 +85,20 @@ fn is_on_sets(name: &str) -> bool {
     matches!(name, "SUNION" | "SINTER" | "SDIFF")
 }
 
-/// The answer to a command of which some parts have run. A client must not take the failure of another part for "nothing has run".
-pub(crate) fn after_first_parts(answer: Reply) -> Reply {
-    let Reply::Error(error) = &answer else { return answer };
-    match error.split_once(" it has not run") {
-        Some((_, why)) => Reply::Error(format!("UNKNOWN it has run for some keys only{why}")),
-        None => answer,
-    }
+/// Like [`answer`], for parts that may have been refused.
+pub(crate) fn answer_or_refusal(spec: &Spec, join: Join, answers: Vec<Answer>) -> Answer {
+    let Some(refusal) = answers.iter().find_map(Answer::refusal) else {
+        return answer(spec, join, answers.into_iter().map(Answer::into_reply).collect()).into();
+    };
+    let may_have_changed = |answer: &Answer| answer.refusal().map_or(!answer.is_error(), Refusal::leaves_doubt);
+    let has_first_parts = !spec.is_read && answers.iter().any(may_have_changed);
+    if has_first_parts { refusal.clone().after_first_parts() } else { refusal.clone() }.into()
 }
 
 /// The answer to a command, from those to the parts that [`split`] has made.
 pub(crate) fn answer(spec: &Spec, join: Join, answers: Vec<Reply>) -> Reply {
     if !is_on_sets(spec.name) || join == Join::Only {
-        let has_changed_keys = !spec.is_read && answers.iter().any(|reply| !matches!(reply, Reply::Error(_)));
-        let answer = join.join(answers);
-        return if has_changed_keys { after_first_parts(answer) } else { answer };
+        return join.join(answers);
     }
     if let Some(error) = answers.iter().find(|reply| matches!(reply, Reply::Error(_))) {
         return error.clone();
@@ -127,13 +127,13 @@ mod tests {
 
     #[test]
     fn a_write_that_has_run_for_some_keys_does_not_say_that_it_has_not_run() {
-        let refused = || Reply::Error("TRYAGAIN it has not run: overloaded".into());
-        let of = |name: &[u8], first: Reply| answer(find(name).unwrap(), Join::Sum, vec![first, refused()]);
+        let refused = || Answer::from(Refusal::NotRun("overloaded".into()));
+        let of = |name: &[u8], first: Answer| answer_or_refusal(find(name).unwrap(), Join::Sum, vec![first, refused()]);
         assert_eq!(
-            of(b"DEL", Reply::Integer(1)),
+            of(b"DEL", Reply::Integer(1).into()).into_reply(),
             Reply::Error("UNKNOWN it has run for some keys only: overloaded".into())
         );
         assert_eq!(of(b"DEL", refused()), refused());
-        assert_eq!(of(b"EXISTS", Reply::Integer(1)), refused());
+        assert_eq!(of(b"EXISTS", Reply::Integer(1).into()), refused());
     }
 }

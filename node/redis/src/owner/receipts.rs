@@ -5,6 +5,7 @@ use swimring_ring::KeyHash;
 use swimring_values::replica::stored::receipts::Recalled;
 use swimring_values::store::Replica;
 
+use crate::commands::refusal::OwnerRefusal;
 use crate::commands::reply::Reply;
 use crate::wire::{BatchReplies, Ticket};
 
@@ -35,8 +36,7 @@ impl Ticket {
 pub(crate) struct RecalledReplies(std::vec::IntoIter<Option<Reply>>);
 
 impl RecalledReplies {
-    pub(crate) fn take_next(&mut self) -> Reply {
-        let lost = || Reply::Error("UNKNOWN it has run, but its reply was lost in a failover".into());
-        self.0.next().flatten().unwrap_or_else(lost)
+    pub(crate) fn take_next(&mut self) -> Result<Reply, OwnerRefusal> {
+        self.0.next().flatten().ok_or(OwnerRefusal::ReplyLost)
     }
 }

@@ -16,14 +16,13 @@ use swimring_values::replica::stored::entries::Entry;
 use swimring_values::store::{Copied, Mode, Replica, Retry, Step, Store};
 
 pub(crate) use self::program::Program;
-use self::running::{Attempt, Ending, RunResult, Running};
+use self::running::{Attempt, Completion, Ending, RunResult, Running};
 use self::turns::Turns;
 use super::Resources;
 use super::background::{self, Priority};
 use crate::channels::{Channels, Message};
-use crate::commands::gaps::may_be_missing;
+use crate::commands::refusal::{Answer, OwnerRefusal};
 use crate::commands::reply::Reply;
-use crate::commands::run::full;
 use crate::commands::{DATABASES, header, stored_key};
 use crate::lua::{self, Limits};
 use crate::owner::known_scripts::KnownScripts;
@@ -31,6 +30,7 @@ use crate::owner::signals::{Consumers, held};
 use crate::wire::BatchReplies;
 use crate::wire::delays::Timing;
 use crate::wire::parcels::Parcels;
+use crate::wire::replies::{BatchAnswers, Refusals, to_replies};
 
 mod program;
 mod running;
@@ -92,7 +92,7 @@ pub(super) struct Runner {
 enum Commit {
     Stored,
     /// Nothing has changed, and these are the replies.
-    Instead(BatchReplies),
+    Instead(BatchAnswers),
     /// Another command has changed a key that it has used, or the keys were not free.
     Conflict,
 }
@@ -101,14 +101,26 @@ enum Commit {
 struct Finished {
     /// The encoded [`BatchReplies`].
     answer: Bytes,
+    refusals: Refusals,
     copied: Copied,
     /// What its scripts publish.
     messages: Vec<Message>,
 }
 
 impl Finished {
-    fn without_messages(answer: Bytes, copied: Copied) -> Self {
-        Self { answer, copied, messages: Vec::new() }
+    /// For a program that has not run.
+    fn instead(answers: BatchAnswers, copied: Copied) -> Self {
+        let (replies, refusals) = answers.map(to_replies).unzip();
+        Self {
+            answer: encode(&replies),
+            refusals: refusals.flatten().unwrap_or_default(),
+            copied,
+            messages: Vec::new(),
+        }
+    }
+
+    fn with(Completion { answer, refusals, messages }: Completion, copied: Copied) -> Self {
+        Self { answer, refusals, copied, messages }
     }
 }
 
@@ -141,13 +153,15 @@ impl Runner {
     pub(super) async fn run(self: &Arc<Self>, program: Program) -> Result<Step<Bytes>, HandlerError> {
         program.count_in_load(&self.store);
         let received = program.request.received;
-        let Step::Done(Finished { answer, copied, messages }) = self.run_until_stored(&Arc::new(program)).await? else {
+        let Step::Done(Finished { answer, refusals, copied, messages }) =
+            self.run_until_stored(&Arc::new(program)).await?
+        else {
             return Ok(Step::Elsewhere);
         };
         let calls = self.store.calls().ok_or("the node has ended")?;
         let timing = Timing { received, ran: calls.clock.now() };
         finish(&self.store, &self.channels, copied, messages).await?;
-        Ok(Step::Done(self.parcels.wrap(&calls, timing.explain(&self.store, &calls, answer))))
+        Ok(Step::Done(self.parcels.wrap(&calls, timing.explain(&self.store, &calls, answer, Some(refusals)))))
     }
 
     async fn run_until_stored(self: &Arc<Self>, program: &Arc<Program>) -> Result<Step<Finished>, HandlerError> {
@@ -172,7 +186,7 @@ impl Runner {
                 biased;
                 done = self.run_once(program, &attempt, mode) => done.ok_or(FAILED)?,
                 refusal = self.refuse_at_deadline(program), if attempt.tier == Tier::Longest => {
-                    return Ok(Step::Done(Finished::without_messages(refusal, Copied::default())));
+                    return Ok(Step::Done(Finished::instead(refusal, Copied::default())));
                 }
             };
             if let (Ending::Refused { is_cut_off: true, .. }, Some(next)) = (&done.ending, attempt.tier.next()) {
@@ -184,10 +198,10 @@ impl Runner {
             };
             match (commit, done.ending) {
                 (Commit::Instead(replies), _) => {
-                    return Ok(Step::Done(Finished::without_messages(encode(&replies), copied)));
+                    return Ok(Step::Done(Finished::instead(replies, copied)));
                 }
-                (Commit::Stored, Ending::Answer(answer, messages)) => {
-                    return Ok(Step::Done(Finished { answer, copied, messages }));
+                (Commit::Stored, Ending::Answer(completion)) => {
+                    return Ok(Step::Done(Finished::with(completion, copied)));
                 }
                 (Commit::Stored, Ending::Refused { step, error, .. }) => {
                     attempt.refused.insert(step, error);
@@ -201,11 +215,10 @@ impl Runner {
     }
 
     /// On a busy machine, a script may not get its CPU time within its call. Without this answer, the client's node would repeat it.
-    async fn refuse_at_deadline(&self, program: &Program) -> Bytes {
+    async fn refuse_at_deadline(&self, program: &Program) -> BatchAnswers {
         let left = program.request.deadline.since(self.store.now().unwrap_or_default());
         tokio::time::sleep(left.saturating_sub(REFUSAL_TIME)).await;
-        let error = Reply::Error("TRYAGAIN it has not run: the script runs for too long on a busy node".into());
-        encode(&BatchReplies::Some(vec![Some(error); program.steps.len()]))
+        program.answer_all(OwnerRefusal::Busy)
     }
 
     /// `None` after a panic.
@@ -236,7 +249,7 @@ impl Runner {
     }
 
     fn is_signal(&self, now: Instant, program: &Program, done: &RunResult) -> bool {
-        let Ending::Answer(_, messages) = &done.ending else { return false };
+        let Ending::Answer(Completion { messages, .. }) = &done.ending else { return false };
         !messages.is_empty() || done.has_pushed && self.consumers.may_exist(now, &self.store, program.request.hash)
     }
 
@@ -274,20 +287,21 @@ fn store(
 ) -> Commit {
     let RunResult { transaction, ending, .. } = done;
     let key_hash = program.request.hash;
-    let refuse = |error: Reply| Commit::Instead(Some(vec![Some(error); program.steps.len()]));
+    let refuse = |refusal: OwnerRefusal| Commit::Instead(program.answer_all(refusal));
     if transaction.names().any(|name| replica.refuses(key_hash, name, copies)) {
-        return refuse(may_be_missing());
+        return refuse(OwnerRefusal::MayBeMissing);
     }
     if let Some(mut recalled) = program.ticket.and_then(|ticket| ticket.recall(replica, key_hash)) {
-        return Commit::Instead(Some(program.steps.iter().map(|_| Some(recalled.take_next())).collect()));
+        let recall = |_| Some(recalled.take_next().map_or_else(Answer::from, Answer::Given));
+        return Commit::Instead(Some(program.steps.iter().map(recall).collect()));
     }
     if is_held {
-        let replies = Some(vec![Some(held()); program.steps.len()]);
+        let replies: BatchReplies = Some(vec![Some(held()); program.steps.len()]);
         // Its node sends it again with another id, so an earlier attempt must not run.
         if let Some(ticket) = program.ticket.filter(|ticket| ticket.is_repeated) {
             replica.remember(now, key_hash, ticket.id, &encode(&replies), copies);
         }
-        return Commit::Instead(replies);
+        return Commit::Instead(program.answer_all(held()));
     }
     let version_of = |key| replica.get(now, key_hash, &stored_key(program.database, key)).map_or(0, Entry::version);
     if program.watched.iter().any(|(key, version)| version_of(key) != *version) {
@@ -299,9 +313,9 @@ fn store(
     let writes_before = replica.writes_so_far();
     let has_room_for_receipt = program.ticket.is_none_or(|ticket| ticket.fits(replica, key_hash));
     if !has_room_for_receipt || !transaction.apply(replica, now, key_hash, copies) {
-        return refuse(full());
+        return refuse(OwnerRefusal::Full);
     }
-    if let (Some(ticket), Ending::Answer(answer, messages)) = (program.ticket, ending)
+    if let (Some(ticket), Ending::Answer(Completion { answer, messages, .. })) = (program.ticket, ending)
         && ticket.needs_receipt(replica, key_hash, replica.writes_so_far() != writes_before || !messages.is_empty())
     {
         replica.remember(now, key_hash, ticket.id, answer, copies);

@@ -16,13 +16,13 @@ use super::Resources;
 use super::receipts::RecalledReplies;
 use super::scripts::{Program, Runner};
 use super::signals::{held, is_pop};
-use crate::commands::gaps::may_be_missing;
-use crate::commands::reply::Reply;
-use crate::commands::run::{Database, full, is_internal};
+use crate::commands::refusal::{Answer, OwnerRefusal};
+use crate::commands::run::{Database, is_internal};
 use crate::commands::split::Command;
 use crate::commands::table::{Since, count_keys, find};
 use crate::commands::{inline_key, routing_key};
 use crate::wire::delays::Timing;
+use crate::wire::replies::to_replies;
 use crate::wire::{
     ANSWER_BYTES_MAX, Batch, BatchReplies, COMMANDS_MAX, ReceivedBatch, SERVICE, Senders, Ticket, unix_ms,
 };
@@ -158,14 +158,14 @@ async fn run_batch(
         return Ok(Step::Elsewhere);
     };
     drop(commands);
-    let answers = match replies {
-        Some(replies) => fairness::encode_within(replies, bytes_max),
-        None => encode(&BatchReplies::None),
+    let (answers, refusals) = match replies.map(to_replies) {
+        Some((replies, refusals)) => (fairness::encode_within(replies, bytes_max), refusals),
+        None => (encode(&BatchReplies::None), None),
     };
     let timing = Timing { received: request.received, ran: calls.clock.now() };
     let only_reads = || batch.commands.iter().all(|command| find(command[0].0).is_some_and(|spec| spec.is_read));
     copied.wait_or_refuse(only_reads).await?;
-    let answers = timing.explain(store, &calls, answers);
+    let answers = timing.explain(store, &calls, answers, refusals);
     Ok(Step::Done(if sends_parcels { parcels.wrap(&calls, answers) } else { answers }))
 }
 
@@ -175,7 +175,7 @@ pub(crate) fn run_now(
     calls: &Calls,
     number: u8,
     commands: &[(KeyHash, &Command)],
-) -> (Vec<Option<Reply>>, Copied) {
+) -> (Vec<Option<Answer>>, Copied) {
     let now = store.now().unwrap_or_default();
     let unix_ms = store.unix_ms_at(now, unix_ms(&calls.clock));
     let prepared = commands
@@ -218,10 +218,12 @@ struct TicketedRun {
 
 impl TicketedRun {
     /// Stores their receipt. `replies` end with theirs.
-    fn end(self, database: &mut Database<'_, Caller>, replies: &[Option<Reply>]) {
+    fn end(self, database: &mut Database<'_, Caller>, replies: &[Option<Answer>]) {
         let has_written = database.store.writes_so_far() != self.writes_before;
         if self.ticket.needs_receipt(database.store, database.place, has_written) {
-            let answer = encode(&Some(&replies[self.first..]));
+            let answer = encode(&Some(Vec::from_iter(
+                replies[self.first..].iter().map(|answer| answer.as_ref().map(Answer::as_reply)),
+            )));
             database.store.remember(database.now, database.place, self.ticket.id, &answer, database.copies);
         }
     }
@@ -236,7 +238,7 @@ fn run_all(
     senders: &Senders,
     basis: Basis,
     is_held: impl Fn(KeyHash) -> bool,
-) -> (Vec<Option<Reply>>, Copied) {
+) -> (Vec<Option<Answer>>, Copied) {
     let number = database.number;
     let is_shared = senders.are_several();
     if commands.len() > 1 {
@@ -299,17 +301,21 @@ fn run_all(
             }
         }
         replies.push(match decision {
-            Decision::Recall(ref mut recalled) => Some(recalled.take_next()),
+            Decision::Recall(ref mut recalled) => Some(recalled.take_next().map_or_else(Answer::from, Answer::by_text)),
             Decision::Postpone => None,
-            Decision::Hold => Some(held()),
-            Decision::Full => Some(full()),
+            Decision::Hold => Some(held().into()),
+            Decision::Full => Some(OwnerRefusal::Full.into()),
             Decision::Refuse => {
                 refused.push(at);
-                Some(may_be_missing())
+                Some(OwnerRefusal::MayBeMissing.into())
             }
             Decision::Run(basis) => {
                 let is_too_much = worked > TOGETHER_WORK_BYTES_MAX || reply_bytes > TOGETHER_ANSWER_BYTES_MAX;
-                let reply = if is_too_much { too_much() } else { database.run_on(basis, &command.arguments, content) };
+                let reply = if is_too_much {
+                    OwnerRefusal::TooMuch.into()
+                } else {
+                    database.answer(basis, &command.arguments, content)
+                };
                 served.count(command.key(), || label(number));
                 count += 1;
                 reply_bytes += reply.memory();
@@ -334,10 +340,6 @@ fn run_all(
 fn is_available(database: &Database<'_, Caller>, command: &[u8]) -> bool {
     let is_blocked = database.store.is_reserved(database.place) && !is_internal(command);
     database.store.access(database.place) == Access::Served && !is_blocked
-}
-
-pub(crate) fn too_much() -> Reply {
-    Reply::Error("TRYAGAIN it has not run: the commands before it have used too much of large values".into())
 }
 
 fn passed_on(answer: Option<Bytes>) -> Result<Bytes, HandlerError> {

@@ -3,10 +3,12 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use swimring_membership::{Instant, codec};
+use swimring_membership::Instant;
 use swimring_proto::requests::{Cause, SLOW_FROM};
 use swimring_runtime::calls::Calls;
 use swimring_values::store::Store;
+
+use super::replies::{Appendix, Refusals};
 
 /// A shorter step is not the main cause of a slow request.
 pub(crate) const DELAY_FROM: Duration = Duration::from_millis(SLOW_FROM.as_millis() as u64 / 2);
@@ -19,30 +21,33 @@ pub(crate) struct Timing {
 }
 
 impl Timing {
-    /// Call it once the changes have their copies.
-    pub(crate) fn explain(self, store: &Store, calls: &Calls, replies: Bytes) -> Bytes {
-        let now = calls.clock.now();
-        if now.since(self.received) < DELAY_FROM || !store.has_patches() {
+    /// Appends what the client's node has to know besides the replies. Call it once the changes have their copies.
+    pub(crate) fn explain(self, store: &Store, calls: &Calls, replies: Bytes, refusals: Option<Refusals>) -> Bytes {
+        // Earlier releases reject whatever follows the replies.
+        if !store.has_patches() {
             return replies;
         }
-        let cause = if now.since(self.ran) > self.ran.since(self.received) {
+        Appendix { delay: self.cause_of_delay(store, calls.clock.now()), refusals }.append_to(replies)
+    }
+
+    fn cause_of_delay(self, store: &Store, now: Instant) -> Option<Cause> {
+        if now.since(self.received) < DELAY_FROM {
+            return None;
+        }
+        Some(if now.since(self.ran) > self.ran.since(self.received) {
             store.cause_of_late_copies(self.ran, now)
         } else if store.has_moved_keys_since(self.received) {
             Cause::Move
         } else {
             Cause::Handler
-        };
-        let mut explained = Vec::from(replies);
-        codec::encode(&Some(cause), &mut explained);
-        explained.into()
+        })
     }
 }
 
-/// Notes why a call that was made at `began` has taken long, if it has. `appended`: what follows its replies.
-pub(crate) fn note_call(calls: &Calls, began: Instant, mut appended: &[u8]) {
+/// Notes why a call that was made at `began` has taken long, if it has. `cause`: what its owner has said.
+pub(crate) fn note_call(calls: &Calls, began: Instant, cause: Option<Cause>) {
     let now = calls.clock.now();
     if now.since(began) >= DELAY_FROM {
-        let cause: Option<Cause> = codec::decode_appended(&mut appended);
         calls.requests.note_delay(now, cause.unwrap_or(Cause::Peer));
     }
 }

@@ -92,7 +92,7 @@ impl Key {
         let batch = Batch { database: 0, watched: Vec::new(), commands }.encode(&node.host.calls().clock);
         let body =
             node.call(CallRequest::new(SERVICE, self.name.clone(), batch).timeout(timeout)).await.into_result()?;
-        match codec::decode_long::<BatchReplies>(&body).ok().flatten().as_deref() {
+        match codec::decode_long_prefix::<BatchReplies>(&body).ok().and_then(|(replies, _)| replies).as_deref() {
             Some([Some(Reply::Integer(count))]) => Ok(*count),
             _ => Err(CallError::Undecodable),
         }

@@ -28,6 +28,17 @@ impl<W> Replica<W> {
         self.stored.evictions.count
     }
 
+    /// Lets the caller of a command tell a refusal for lack of room from the command's own errors.
+    #[doc(hidden)]
+    pub fn note_refused_write(&mut self) {
+        self.stored.evictions.refused += 1;
+    }
+
+    #[doc(hidden)]
+    pub fn refused_writes(&self) -> u64 {
+        self.stored.evictions.refused
+    }
+
     /// Most bytes of a key and its value together.
     pub(crate) fn entry_bytes_max(&self) -> usize {
         self.stored.config.message_bytes_max.saturating_sub(FRAME_BYTES)

@@ -13,7 +13,8 @@ use crate::clients::context::Redis;
 use crate::clients::repeating::Repetition;
 use crate::clients::sharing::{self, Route};
 use crate::commands::split::Command;
-use crate::wire::{Batch, BatchReplies, COMMANDS_MAX, ProgramStart, Tickets};
+use crate::wire::replies::BatchAnswers;
+use crate::wire::{Batch, COMMANDS_MAX, ProgramStart, Tickets};
 
 /// Soft limit for one batch, like [`COMMANDS_MAX`]. Beyond it, only commands at the same key hash are added.
 const BATCH_BYTES_MAX: usize = 1 << 20;
@@ -132,7 +133,7 @@ impl<'a> OwnerBatch<'a> {
         database: u8,
         watched: &[(Bytes, u64)],
         may_share: bool,
-    ) -> Result<BatchReplies, Failure> {
+    ) -> Result<BatchAnswers, Failure> {
         let is_shared = may_share && !self.is_program && !self.is_early() && sharing::takes(redis, self.commands());
         if is_shared && let Some(owner) = self.owner {
             let route = Route { owner, database, is_read: self.is_read() };
@@ -147,7 +148,7 @@ impl<'a> OwnerBatch<'a> {
         if is_valid { Ok(replies) } else { Err(Failure::other_release()) }
     }
 
-    async fn send_alone<'b>(&'b self, redis: &Redis, mut batch: Batch<'b>) -> Result<BatchReplies, Failure> {
+    async fn send_alone<'b>(&'b self, redis: &Redis, mut batch: Batch<'b>) -> Result<BatchAnswers, Failure> {
         let tag = Bytes::copy_from_slice(self.routing_key(batch.database, 0));
         let further_programs = self.further_programs(batch.database);
         let send = |batch: &Batch<'_>| {

@@ -24,13 +24,13 @@ impl Default for Releases {
 }
 
 /// A write whose receipt may have a long reply.
-pub(super) struct Answered {
+pub(super) struct LongReply {
     pub(super) tag: Bytes,
     pub(super) id: WriteId,
 }
 
 /// Sends each slot a command that changes nothing. The owner replaces the receipt with that of this command. No client waits for it.
-pub(super) fn release(origin: Origin<'_>, writes: Vec<Answered>) {
+pub(super) fn release(origin: Origin<'_>, writes: Vec<LongReply>) {
     if writes.is_empty() {
         return;
     }

@@ -124,7 +124,7 @@ impl Session {
                 Ok(if self.reply_mode == ReplyMode::All { Reply::ok() } else { Reply::Several(Vec::new()) })
             }
             ("INFO", []) => {
-                self.note("CLIENT", &[]);
+                self.note("CLIENT");
                 Ok(Reply::text(self.client.describe()))
             }
             ("LIST", options) => listing::list(&self.shared.redis, &self.shared.clients, options).await,

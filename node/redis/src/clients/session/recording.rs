@@ -12,6 +12,7 @@ use swimring_proto::requests::{Cause, SLOW_FROM};
 
 use super::Session;
 use crate::clients::slow_log::SlowCommand;
+use crate::commands::refusal::Answer;
 use crate::commands::reply::Reply;
 use crate::commands::split::Command;
 use crate::commands::table::{Definition, Family, Keys};
@@ -95,7 +96,7 @@ impl Session {
     }
 
     /// Records the oldest unrecorded commands, which have begun at `began`.
-    pub(super) fn record_queued(&mut self, began: Instant, replies: &[Reply]) {
+    pub(super) fn record_queued(&mut self, began: Instant, replies: &[Answer]) {
         if replies.is_empty() {
             return;
         }
@@ -123,7 +124,7 @@ impl Session {
         definition: Option<&'static Definition>,
         first_words: &Command,
         began: Instant,
-        reply: &Reply,
+        reply: &Answer,
     ) {
         let took = self.now().since(began);
         self.count_replies(definition, began, took, std::slice::from_ref(reply));
@@ -135,14 +136,14 @@ impl Session {
     /// Runs a command by itself, and records it. `None`: the client wants no answer.
     pub(super) async fn answer_and_record(
         &mut self,
-        checked: Result<&'static Definition, Reply>,
+        checked: Result<&'static Definition, Answer>,
         command: Command,
-    ) -> Option<Reply> {
+    ) -> Option<Answer> {
         let definition = checked.as_ref().ok().copied();
         let first_words = command.iter().take(WORDS_KEPT).cloned().collect();
         let began = self.now();
         let reply = self.answer_one(checked, command).await;
-        self.record_one(definition, &first_words, began, reply.as_ref().unwrap_or(&Reply::Null));
+        self.record_one(definition, &first_words, began, reply.as_ref().unwrap_or(&Answer::Given(Reply::Null)));
         reply
     }
 
@@ -151,7 +152,7 @@ impl Session {
         definition: Option<&'static Definition>,
         began: Instant,
         took: Duration,
-        replies: &[Reply],
+        replies: &[Answer],
     ) {
         let redis = &self.shared.redis;
         redis.common.statistics.record(redis.calls(), definition, began, took, replies);

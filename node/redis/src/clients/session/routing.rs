@@ -3,14 +3,15 @@
 use bytes::Bytes;
 
 use super::{ReplyMode, Session, is_keyed};
+use crate::clients::calling::final_reply;
 use crate::clients::keyed::{Keyed, Step};
 use crate::clients::list::Stage;
 use crate::clients::pipeline::Queued;
 use crate::clients::pubsub::message_of;
 use crate::clients::{blocked, scripts, sets};
 use crate::commands::blocking::{Blocking, Wait, streams_as_map};
+use crate::commands::refusal::{Answer, Answered};
 use crate::commands::reply::Reply;
-use crate::commands::run::CommandResult;
 use crate::commands::split::Command;
 use crate::commands::table::{Definition, Family, Keys};
 use crate::commands::{live_together, routing_key};
@@ -26,7 +27,7 @@ pub(super) enum Routed {
     ToOwners(Keyed),
     Blocks(Box<Blocking>),
     /// It runs by itself, or has this error.
-    Alone(Result<&'static Definition, Reply>, Command),
+    Alone(Result<&'static Definition, Answer>, Command),
 }
 
 /// What a command has to wait for.
@@ -37,7 +38,7 @@ pub(super) enum Next {
     Transaction(Vec<Queued>),
     Blocks(Box<Blocking>),
     /// For the end of all earlier commands. The later ones wait for it.
-    Alone(Result<&'static Definition, Reply>, Command),
+    Alone(Result<&'static Definition, Answer>, Command),
 }
 
 impl Session {
@@ -45,7 +46,7 @@ impl Session {
     pub(super) async fn next(
         &mut self,
         sequence: Sequence,
-        definition: Result<&'static Definition, Reply>,
+        definition: Result<&'static Definition, Answer>,
         command: Command,
     ) -> Next {
         if self.reply_mode != ReplyMode::All {
@@ -97,7 +98,7 @@ impl Session {
             }
             _ => Ok(Routed::Alone(Ok(definition), command)),
         };
-        routed.unwrap_or_else(|error| Routed::Alone(Err(error), Command::new()))
+        routed.unwrap_or_else(|error| Routed::Alone(Err(error.into()), Command::new()))
     }
 
     fn route_blocking(
@@ -127,22 +128,22 @@ impl Session {
     pub(crate) async fn run_blocked(&mut self) -> Option<Reply> {
         let command = self.blocked.take()?;
         let is_endless = command.wait == Wait::Forever;
-        let reply = self.run_blocking(*command).await.unwrap_or_else(|error| error);
+        let reply = Answer::from(self.run_blocking(*command).await);
         // Waiting is what it is for, so that time does not count.
         self.record_queued(self.now(), std::slice::from_ref(&reply));
         // Applications expect no timeout where they have set none.
-        let is_unanswered = is_endless && reply == Reply::NullArray;
+        let is_unanswered = is_endless && reply == Reply::NullArray.into();
         self.is_over |= self.client.has_gone() || is_unanswered;
-        (!is_unanswered).then_some(reply)
+        (!is_unanswered).then(|| final_reply(reply))
     }
 
-    pub(super) async fn run_without_waiting(&self, name: &str, command: &Command) -> CommandResult {
+    pub(super) async fn run_without_waiting(&self, name: &str, command: &Command) -> Answered {
         let mut blocking = Blocking::parse(self.database, name, &command[1..])?;
         blocking.wait = Wait::Never;
         self.run_blocking(blocking).await
     }
 
-    async fn run_blocking(&self, command: Blocking) -> CommandResult {
+    async fn run_blocking(&self, command: Blocking) -> Answered {
         let last_stage = if self.expects_notice() { Stage::Announces } else { Stage::ClosesAfterAnswers };
         let answers_with_map = self.is_resp3 && command.is_read();
         let answer =

@@ -5,13 +5,14 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use swimring_membership::ordered::{Entry, OrderedMap};
 
+use super::super::calling::final_reply;
 use super::super::keyed::{self, Keyed, Origin};
 use super::super::pipeline::{Pipeline, Queued};
 use super::super::quota::{LIMITS_IN_WORDS, Quota};
 use super::routing::{Next, Routed, Sequence};
 use super::{Session, no_handler, pacing};
+use crate::commands::refusal::{Answer, Answered, Refusal};
 use crate::commands::reply::Reply;
-use crate::commands::run::CommandResult;
 use crate::commands::split::Command;
 use crate::commands::table::{Definition, Keys, Spec};
 use crate::commands::{any_database_of, cross_slot, routing_key};
@@ -59,41 +60,41 @@ impl Session {
         Reply::Status("QUEUED".into())
     }
 
-    pub(super) async fn run_transaction_command(&mut self, name: &str, arguments: &[Bytes]) -> CommandResult {
+    pub(super) async fn run_transaction_command(&mut self, name: &str, arguments: &[Bytes]) -> Answered {
         match name {
-            "MULTI" if self.transaction.is_some() => Err(Reply::error("MULTI calls can not be nested")),
+            "MULTI" if self.transaction.is_some() => Err(Reply::error("MULTI calls can not be nested").into()),
             "MULTI" => {
                 self.transaction = Some(Transaction::default());
                 Ok(Reply::ok())
             }
             "DISCARD" => self.discard(),
             "EXEC" => Box::pin(self.execute()).await,
-            "WATCH" if self.transaction.is_some() => Err(Reply::error("WATCH inside MULTI is not allowed")),
+            "WATCH" if self.transaction.is_some() => Err(Reply::error("WATCH inside MULTI is not allowed").into()),
             "WATCH" => self.watch(arguments).await,
             "UNWATCH" => {
                 self.watched = Watched::default();
                 Ok(Reply::ok())
             }
-            _ => Err(no_handler(name)),
+            _ => Err(no_handler(name).into()),
         }
     }
 
-    fn discard(&mut self) -> Result<Reply, Reply> {
+    fn discard(&mut self) -> Answered {
         self.transaction.take().ok_or_else(|| Reply::error("DISCARD without MULTI"))?;
         self.watched = Watched::default();
         Ok(Reply::ok())
     }
 
-    async fn watch(&mut self, keys: &[Bytes]) -> Result<Reply, Reply> {
+    async fn watch(&mut self, keys: &[Bytes]) -> Answered {
         let ask: Vec<Keyed> = keys.iter().map(Keyed::version_of).collect();
         let versions = keyed::run(self.origin(), &ask).await;
         for (key, version) in keys.iter().zip(versions) {
-            let Reply::Integer(version) = version else { return Err(version) };
+            let Answer::Given(Reply::Integer(version)) = version else { return Err(version) };
             let Entry::Vacant(new) = self.watched.versions.entry((self.database, Bytes::copy_from_slice(key))) else {
                 continue;
             };
             if !self.watched.quota.take(&[key]) {
-                return Err(Reply::error(format_args!("the watched keys of a client have {LIMITS_IN_WORDS}")));
+                return Err(Reply::error(format_args!("the watched keys of a client have {LIMITS_IN_WORDS}")).into());
             }
             new.insert(version as u64);
         }
@@ -133,27 +134,27 @@ impl Session {
             self.route_ordinary(&mut transaction).await;
             let mut pipeline = Pipeline::default();
             pipeline.push_transaction(self.origin(), std::mem::take(&mut transaction.routed));
-            if let Some(Reply::Array(together)) = pipeline.advance(self.origin()).await.pop() {
+            if let Some(Answer::Given(Reply::Array(together))) = pipeline.advance(self.origin()).await.pop() {
                 replies.extend(together);
             }
             let Some(command) = transaction.commands.pop_front() else { return replies };
             let definition = self.check(&command);
-            replies.extend(Box::pin(self.answer_one(definition, command)).await);
+            replies.extend(Box::pin(self.answer_one(definition, command)).await.map(final_reply));
             self.count_commands(1);
             reply_bytes += replies[counted..].iter().map(Reply::memory).sum::<usize>();
             if reply_bytes > keyed::ANSWER_BYTES_MAX {
-                replies.extend(transaction.commands.iter().map(|_| keyed::too_long()));
+                replies.extend(transaction.commands.iter().map(|_| Refusal::TooLong.reply()));
                 return replies;
             }
         }
     }
 
     /// Runs the transaction. The commands on each key run together; without `WATCH`, keys of several owners may be in it.
-    async fn execute(&mut self) -> Result<Reply, Reply> {
+    async fn execute(&mut self) -> Answered {
         let transaction = self.transaction.take().ok_or_else(|| Reply::error("EXEC without MULTI"))?;
         let watched = std::mem::take(&mut self.watched).versions;
         if transaction.is_invalid {
-            return Err(Reply::Error("EXECABORT Transaction discarded because of previous errors.".into()));
+            return Err(Reply::Error("EXECABORT Transaction discarded because of previous errors.".into()).into());
         }
         let Some((database, key)) = watched.keys().next() else {
             return Ok(Reply::Array(self.execute_in_steps(transaction).await));
@@ -168,7 +169,7 @@ impl Session {
         database: u8,
         tag: &[u8],
         watched: &Versions,
-    ) -> Result<Reply, Reply> {
+    ) -> Answered {
         let mut keyed = Vec::new();
         let mut others = Vec::new();
         let mut selected = self.database;
@@ -188,7 +189,7 @@ impl Session {
             };
             if spec.keys != Keys::None {
                 let name = spec.name;
-                return Err(Reply::error(format_args!("{name} cannot be in a transaction with WATCH")));
+                return Err(Reply::error(format_args!("{name} cannot be in a transaction with WATCH")).into());
             }
             if spec.name == "SELECT" {
                 selected = any_database_of(&command[1]).unwrap_or(selected);
@@ -198,23 +199,19 @@ impl Session {
         if keyed.is_empty() {
             // The keys may live anywhere: nothing depends on them but whether the others run.
             for ((database, key), version) in watched {
-                let now = keyed::run(Origin { database: *database, ..self.origin() }, &[Keyed::version_of(key)]).await;
-                match now.first() {
-                    Some(Reply::Integer(now)) if *now as u64 == *version => {}
-                    Some(Reply::Error(_)) => return Err(now.into_iter().next().unwrap_or_default()),
-                    _ => return Ok(Reply::NullArray),
+                let now =
+                    keyed::run_one(Origin { database: *database, ..self.origin() }, Keyed::version_of(key)).await?;
+                if now != Reply::Integer(*version as i64) {
+                    return Ok(Reply::NullArray);
                 }
             }
             return Ok(Reply::Array(self.run_others(others, Vec::new()).await));
         }
         if !are_together || !keyed.iter().all(|command| command.is_at(database, tag)) {
-            return Err(cross_slot());
+            return Err(cross_slot().into());
         }
         let versions: Vec<(Bytes, u64)> = watched.iter().map(|((_, key), version)| (key.clone(), *version)).collect();
-        let answers = match keyed::run_watched(Origin { database, ..self.origin() }, &versions, &keyed).await {
-            Reply::Array(answers) => answers,
-            changed => return Ok(changed),
-        };
+        let answers = keyed::run_watched(Origin { database, ..self.origin() }, &versions, &keyed).await?;
         Ok(Reply::Array(self.run_others(others, answers).await))
     }
 
@@ -226,9 +223,9 @@ impl Session {
         for command in commands {
             let reply = match command {
                 None => answers.next().unwrap_or_default(),
-                Some(_) if reply_bytes > keyed::ANSWER_BYTES_MAX => keyed::too_long(),
+                Some(_) if reply_bytes > keyed::ANSWER_BYTES_MAX => Refusal::TooLong.reply(),
                 Some((definition, command)) => {
-                    Box::pin(self.run_here(definition, command)).await.unwrap_or_else(|error| error)
+                    Box::pin(self.run_here(definition, command)).await.unwrap_or_else(final_reply)
                 }
             };
             reply_bytes += reply.memory();

@@ -36,7 +36,7 @@ fn store(now: Instant) -> Replica<()> {
 fn play(script: &str) {
     play_with(script, |database, words| database.run(words));
     play_with(script, |database, words| {
-        database.run_on(Basis::Nothing, words, strings::content_of(database.number, words, KeyValue::new))
+        database.answer(Basis::Nothing, words, strings::content_of(database.number, words, KeyValue::new)).into_reply()
     });
 }
 

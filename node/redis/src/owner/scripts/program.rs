@@ -10,10 +10,12 @@ use swimring_runtime::service::Request;
 use swimring_values::store::Store;
 
 use crate::commands::parser;
+use crate::commands::refusal::Answer;
 use crate::commands::split::Command;
 use crate::commands::table::{self, Keys};
 use crate::owner::known_scripts::KnownScripts;
 use crate::owner::service::label;
+use crate::wire::replies::BatchAnswers;
 use crate::wire::{Batch, ReceivedBatch, Ticket};
 
 pub(crate) struct Program {
@@ -107,6 +109,11 @@ impl Program {
         }
         let watched = batch.watched.iter().map(|(key, version)| (share(key), *version)).collect();
         Some(Self { database: batch.database, unix_ms, request, watched, ticket, is_early: senders.is_early, steps })
+    }
+
+    /// The same answer for each step.
+    pub(super) fn answer_all(&self, answer: impl Into<Answer>) -> BatchAnswers {
+        Some(vec![Some(answer.into()); self.steps.len()])
     }
 
     pub(super) fn scripts(&self) -> impl Iterator<Item = &Script> {

@@ -11,6 +11,7 @@ use super::workspace::{Transaction, Workspace};
 use super::{Runner, Tier};
 use crate::channels::{Channels, Kind, Message};
 use crate::commands::blocking::Blocking;
+use crate::commands::refusal::OwnerRefusal;
 use crate::commands::reply::Reply;
 use crate::commands::run::{full, too_many_repetitions};
 use crate::commands::split::{self, Command, split};
@@ -18,8 +19,9 @@ use crate::commands::table::{self, Family, Keys, Spec, count_keys};
 use crate::commands::{SAME_TAG_ADVICE, any_database_of, header, routing_key};
 use crate::counts;
 use crate::lua::{self, Allowance, Exceeded, Interpreter, Invocation, Limits};
-use crate::owner::service::{TOGETHER_ANSWER_BYTES_MAX, common_commands, too_much, unix_ms_of};
+use crate::owner::service::{TOGETHER_ANSWER_BYTES_MAX, common_commands, unix_ms_of};
 use crate::owner::signals::{self, Consumers};
+use crate::wire::replies::Refusals;
 
 /// What the earlier runs of a program have found out.
 #[derive(Clone)]
@@ -39,10 +41,22 @@ pub(super) struct RunResult {
 }
 
 pub(super) enum Ending {
-    /// The encoded replies to all steps, and what the scripts publish.
-    Answer(Bytes, Vec<Message>),
+    Answer(Completion),
     /// `is_cut_off`: the step has ended at a limit.
-    Refused { step: usize, error: Reply, is_cut_off: bool },
+    Refused {
+        step: usize,
+        error: Reply,
+        is_cut_off: bool,
+    },
+}
+
+/// A run in which all steps have got their replies.
+pub(super) struct Completion {
+    /// The encoded replies.
+    pub(super) answer: Bytes,
+    pub(super) refusals: Refusals,
+    /// What the scripts publish.
+    pub(super) messages: Vec<Message>,
 }
 
 /// A program while it runs.
@@ -57,6 +71,7 @@ pub(super) struct Running<'a> {
     /// The position of the running step.
     step: usize,
     answer: Vec<u8>,
+    refused_steps: Refusals,
     refusal: Option<Ending>,
     /// Changes with `SELECT`.
     database: u8,
@@ -90,6 +105,7 @@ impl<'a> Running<'a> {
             workspace: Workspace::new(store, store.now().unwrap_or_default(), program.request.hash, of_all_steps),
             step: 0,
             answer,
+            refused_steps: Refusals::new(),
             refusal: None,
             database: program.database,
             unix_ms: program.unix_ms,
@@ -118,7 +134,11 @@ impl<'a> Running<'a> {
             Some(ending) => RunResult { transaction: self.workspace.into_reads(), ending, has_pushed: false },
             None => RunResult {
                 transaction: self.workspace.into_changes(),
-                ending: Ending::Answer(self.answer.into(), self.messages),
+                ending: Ending::Answer(Completion {
+                    answer: self.answer.into(),
+                    refusals: self.refused_steps,
+                    messages: self.messages,
+                }),
                 has_pushed: self.has_pushed,
             },
         }
@@ -132,7 +152,8 @@ impl<'a> Running<'a> {
         }
         let answer_bytes = self.answer.len();
         if answer_bytes > TOGETHER_ANSWER_BYTES_MAX {
-            codec::encode(&Some(too_much()), &mut self.answer);
+            codec::encode(&Some(OwnerRefusal::TooMuch.reply()), &mut self.answer);
+            self.refused_steps.push((position, OwnerRefusal::TooMuch));
             return Ok(());
         }
         let refused = |error, is_cut_off| Ending::Refused { step: position, error, is_cut_off };

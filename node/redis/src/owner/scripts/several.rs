@@ -4,7 +4,6 @@
 use bytes::Bytes;
 use swimring_membership::codec;
 use swimring_runtime::service::HandlerError;
-use swimring_values::encode;
 use swimring_values::store::Mode;
 
 use super::running::Ending;
@@ -12,6 +11,7 @@ use super::{Commit, Finished, Program, Runner, STEPS_AT_ONCE, Tier, finish};
 use crate::commands::reply::Reply;
 use crate::wire::ANSWER_BYTES_MAX;
 use crate::wire::delays::Timing;
+use crate::wire::replies::Refusals;
 
 impl Runner {
     /// Returns the encoded replies to the steps of all programs, once their changes have their copies.
@@ -20,8 +20,12 @@ impl Runner {
         let mut answer = Vec::new();
         codec::encode(&Some(steps), &mut answer);
         let mut endings = Vec::with_capacity(programs.len());
+        let mut refusals = Refusals::new();
+        let mut steps_so_far = 0;
         for few in programs.chunks(STEPS_AT_ONCE) {
             for program in few {
+                let first_step = steps_so_far;
+                steps_so_far += program.steps.len();
                 let has_room = answer.len() < ANSWER_BYTES_MAX;
                 let finished = if has_room { self.run_without_waiting(program).await } else { None };
                 let Some(finished) = finished else {
@@ -30,6 +34,7 @@ impl Runner {
                 };
                 program.count_in_load(&self.store);
                 answer.extend_from_slice(without_count(&finished.answer));
+                refusals.extend(finished.refusals.iter().map(|(step, refusal)| (first_step + step, *refusal)));
                 endings.push(finish(&self.store, &self.channels, finished.copied, finished.messages));
             }
             tokio::task::yield_now().await;
@@ -39,7 +44,7 @@ impl Runner {
         for ending in endings {
             ending.await?;
         }
-        Ok(self.parcels.wrap(&calls, timing.explain(&self.store, &calls, answer.into())))
+        Ok(self.parcels.wrap(&calls, timing.explain(&self.store, &calls, answer.into(), Some(refusals))))
     }
 
     /// `None`: it has had no effect.
@@ -55,8 +60,8 @@ impl Runner {
         }
         let (commit, copied) = self.try_commit(program, Mode::Normal, &done).ok()?;
         match (commit, done.ending) {
-            (Commit::Instead(replies), _) => Some(Finished::without_messages(encode(&replies), copied)),
-            (Commit::Stored, Ending::Answer(answer, messages)) => Some(Finished { answer, copied, messages }),
+            (Commit::Instead(replies), _) => Some(Finished::instead(replies, copied)),
+            (Commit::Stored, Ending::Answer(completion)) => Some(Finished::with(completion, copied)),
             (Commit::Conflict, _) | (_, Ending::Refused { .. }) => None,
         }
     }

@@ -145,4 +145,5 @@ pub(crate) struct Evictions {
     /// The group that was looked at last.
     pub(crate) cursor: usize,
     pub(crate) count: u64,
+    pub(crate) refused: u64,
 }
