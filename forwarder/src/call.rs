@@ -349,6 +349,12 @@ impl<B> Call<B> {
         self.finish(self.outcome_if_not_run(proof));
     }
 
+    /// Whether an attempt before the last one may have run.
+    #[doc(hidden)]
+    pub fn has_lost_attempt(&self) -> bool {
+        self.lost > 0
+    }
+
     /// The outcome if the last attempt did not run. An earlier one may have.
     fn outcome_if_not_run(&self, proof: NotExecuted) -> Outcome<B> {
         if self.lost > 0 { Outcome::Unknown(Unknown::Lost) } else { Outcome::NotExecuted(proof) }

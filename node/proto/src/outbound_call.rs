@@ -270,6 +270,11 @@ impl<B> OutboundCall<B> {
         self.call.repeats()
     }
 
+    #[doc(hidden)]
+    pub fn has_lost_attempt(&self) -> bool {
+        self.call.has_lost_attempt()
+    }
+
     /// How often the call was retried for this reason.
     pub fn repeats_for(&self, why: Repeat) -> u32 {
         self.call.repeats_for(why)

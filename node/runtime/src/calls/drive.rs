@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use swimring_forwarder::wire::{Refusal, Scope};
-use swimring_forwarder::{Budget, CallSpec, Outcome, Ownership, Resolution, Why};
+use swimring_forwarder::{Budget, CallSpec, Outcome, Ownership, Resolution, Unknown, Why};
 use swimring_membership::{Instance, Instant, NodeId, OfferId};
 use swimring_proto::outbound_call::{Caller, Next, OutboundCall};
 use swimring_proto::view::listed_id;
@@ -25,6 +25,8 @@ pub(super) struct Driver<'a> {
     call: OutboundCall<Bytes>,
     service: Option<OfferId>,
     duplex: Option<Arc<DuplexCall>>,
+    /// See [`CallOptions::is_refusal`].
+    is_refusal: Option<fn(&[u8]) -> bool>,
     /// The attempt that is in flight.
     pending: Option<PendingAttempt>,
     /// Whether the handler has begun on this node.
@@ -91,11 +93,11 @@ impl Caller for LocalState<'_> {
 
 impl<'a> Driver<'a> {
     pub(super) fn new(calls: &'a Arc<Calls>, now: Instant, options: CallOptions, hash: KeyHash) -> Self {
-        let CallOptions { payload, at, timeout, idempotent, duplex, hash: _ } = options;
+        let CallOptions { payload, at, timeout, idempotent, is_refusal, duplex, hash: _ } = options;
         let spec = CallSpec { deadline: now + timeout, idempotent };
         let service = listed_id(&payload.service);
         let call = OutboundCall::new(calls.me.node, spec, Arc::new(payload), hash, at, calls.retry_budget.begin_call());
-        Self { calls, call, service, duplex, pending: None, has_begun: false }
+        Self { calls, call, service, duplex, is_refusal, pending: None, has_begun: false }
     }
 
     fn state(&self) -> LocalState<'a> {
@@ -148,6 +150,11 @@ impl<'a> Driver<'a> {
 
     fn response(&self, outcome: Outcome<Bytes>) -> CallResponse {
         let call = &self.call;
+        let is_refused = |body: &Bytes| self.is_refusal.is_some_and(|is_refusal| is_refusal(body));
+        let outcome = match outcome {
+            Outcome::Ok(body) if call.has_lost_attempt() && is_refused(&body) => Outcome::Unknown(Unknown::Lost),
+            other => other,
+        };
         CallResponse { outcome, owner: call.owner(), hops: call.hops(), repeats: call.repeats(), fence: call.fence() }
     }
 

@@ -23,6 +23,8 @@ pub struct CallOptions {
     pub hash: Option<KeyHash>,
     pub timeout: Duration,
     pub idempotent: bool,
+    /// Whether an answer says that the handler has changed nothing. After a lost attempt, the outcome is then unknown.
+    pub is_refusal: Option<fn(&[u8]) -> bool>,
     /// The two body streams of a duplex call.
     pub duplex: Option<Arc<DuplexCall>>,
 }
@@ -43,7 +45,7 @@ impl CallOptions {
             context: Bytes::new(),
             duplex: false,
         };
-        Self { payload, at: None, hash: None, timeout, idempotent: false, duplex: None }
+        Self { payload, at: None, hash: None, timeout, idempotent: false, is_refusal: None, duplex: None }
     }
 
     /// Sends the call to one node, whichever owns the key.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use swimring_forwarder::{NotExecuted, Outcome, Unknown, Why};
-use swimring_membership::codec::Slice;
+use swimring_membership::codec::{self, Slice};
 use swimring_membership::{Backoff, Instant};
 use swimring_proto::view::View;
 use swimring_runtime::calls::retries::{Retries, is_transient};
@@ -22,7 +22,6 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use super::upgrade::EarlierMembers;
 use super::wire::{Action, Failure, Policy, Reply, SERVICE};
 use super::{Encoding, MapError};
-use crate::encode;
 use crate::node::Values;
 use crate::replica::stored::entity::CallId;
 
@@ -148,15 +147,15 @@ impl RawMap {
 
     pub(super) fn options(&self, key: &[u8], action: Action<'_>) -> CallOptions {
         let idempotent = action.is_repeatable();
+        let is_refusal = action.is_repeatable_write().then_some(is_refusal as fn(&[u8]) -> bool);
         let operation = self.policy.encode_operation(&self.name, action);
-        CallOptions::new(SERVICE, key.to_vec(), operation, self.timeout).idempotent(idempotent)
+        CallOptions { idempotent, is_refusal, ..CallOptions::new(SERVICE, key.to_vec(), operation, self.timeout) }
     }
 
     pub(super) async fn send(&self, key: &[u8], action: Action<'_>) -> Result<Bytes, MapError> {
-        let is_repeatable_write = action.is_repeatable_write();
         let response =
             self.values.calls().call_across_failover(action.is_read(), || self.options(key, action.clone())).await;
-        Ok(if is_repeatable_write { result_of_write(response, None)? } else { response.into_result()? })
+        Ok(response.into_result()?)
     }
 
     /// Calls a method, and again under the same id until it has an answer or its deadline has passed.
@@ -201,13 +200,21 @@ impl RawMap {
 ///
 /// A refusal of the last attempt says nothing about earlier ones, and an owner that lacks the value cannot recall them.
 fn result_of_write(response: CallResponse, unknown: Option<Unknown>) -> Result<Bytes, CallError> {
-    // The forwarder does not say whether it has repeated a lost attempt or a refused one.
-    let doubt = unknown.or((response.repeats > 0).then_some(Unknown::Lost));
     let body = response.into_result().map_err(|error| unknown.map_or(error, Into::into))?;
-    match doubt {
-        Some(why) if body == encode(&Reply::Failed(Failure::MayBeMissing)) => Err(why.into()),
+    match unknown {
+        Some(why) if is_refusal(&body) => Err(why.into()),
         _ => Ok(body),
     }
+}
+
+/// Whether an owner says that it has not run a write, for a reason that need not have held at an earlier attempt.
+fn is_refusal(answer: &[u8]) -> bool {
+    matches!(
+        codec::decode_long(answer),
+        Ok(Reply::Full
+            | Reply::TooFewCopies
+            | Reply::Failed(Failure::MayBeMissing | Failure::Busy | Failure::NoValue | Failure::TooManyEffects))
+    )
 }
 
 pub(super) fn not_executed(why: Why) -> MapError {
