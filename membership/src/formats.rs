@@ -49,6 +49,9 @@ impl Formats {
     pub const PATCHES: Self = Self(32_768);
     /// Cluster identities: the node says in its hello which cluster it is in, and refuses the nodes of others.
     pub const CLUSTER_IDS: Self = Self(65_536);
+    /// Shared room: the node's store takes the writes that an owner has admitted, evicts for full holders, and says which
+    /// tombstones it no longer needs. It came with the same release, and so has the same bit.
+    pub const SHARED_ROOM: Self = Self::CLUSTER_IDS;
 
     /// All formats that this release understands.
     pub const OWN: Self = Self(Self::OF_0_1_6.0 | Self::CLUSTER_IDS.0);

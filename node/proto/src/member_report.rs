@@ -396,6 +396,9 @@ pub struct MemoryUse {
     pub transfers: u64,
     /// The connections and buffers of Redis clients.
     pub clients: u64,
+    /// Whether it has an eviction policy, and has recently needed room and found no value that the policy covers.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_nothing_to_evict: bool,
 }
 
 impl MemoryUse {

@@ -9,6 +9,7 @@
 //! ```
 //!
 //! Only `Replica` knows them all. Its `Mode` is either `moving` or `epochs`, which copies and moves the entries.
+//! `room` decides for both modes whether a write fits.
 
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
@@ -27,6 +28,9 @@ use self::mode::Mode;
 use self::moving::Moving;
 pub use self::moving::{MESSAGE_BYTES_MAX_MIN, Merger};
 pub use self::outages::missing::Told;
+use self::room::Housekeeping;
+#[doc(hidden)]
+pub use self::room::{GrowthBound, Intent};
 use self::saving::Saving;
 use self::stored::Stored;
 use self::stored::durability::Step;
@@ -54,6 +58,7 @@ mod mode;
 pub mod moving;
 mod outages;
 mod rebalancing;
+mod room;
 pub mod saving;
 pub mod stored;
 mod switching;
@@ -81,6 +86,7 @@ pub struct Replica<W> {
     pub(crate) saving: Saving,
     mode: Mode<W>,
     switch: Switch,
+    housekeeping: Housekeeping,
     /// While a store that syncs has no epochs: the callers that wait for its disk, the earliest step first.
     unsynced: Vec<(Step, W)>,
     /// See [`worked`](Self::worked).
@@ -95,6 +101,7 @@ impl<W> Replica<W> {
             saving: Saving::default(),
             mode: Mode::Moving(Box::new(Moving::new(config))),
             switch: Switch::default(),
+            housekeeping: Housekeeping::default(),
             unsynced: Vec::new(),
             worked: AtomicUsize::new(0),
         }

@@ -94,10 +94,12 @@ impl Survey {
 
     pub(super) fn full_stores(&self) -> Vec<Problem> {
         let found = self.reports().filter_map(|(name, report)| {
-            let data = report.basics.as_ref()?.data.as_ref().filter(|data| !data.evicts)?;
+            let has_nothing_to_evict = report.memory_use.is_some_and(|memory| memory.has_nothing_to_evict);
+            let data = report.basics.as_ref()?.data.as_ref().filter(|data| !data.evicts || has_nothing_to_evict)?;
             let budget_percent = report.memory_use.and_then(|memory| memory.fill_percent);
             let full = fill(data).max(f64::from(budget_percent.unwrap_or(0)) / 100.0);
-            let text = format!("the store of {name} is {:.0} % full", full * 100.0);
+            let why = if data.evicts { ", and --eviction covers none of its values" } else { "" };
+            let text = format!("the store of {name} is {:.0} % full{why}", full * 100.0);
             let advice = match budget_percent {
                 Some(_) => "add members, or raise --memory, and --max-entries and --max-memory if you have set them; a full store refuses new values. `swimring data` there names the largest keys",
                 None => "add members, or raise --max-entries and --max-memory; a full store refuses new values. `swimring data` there names the largest keys",

@@ -114,10 +114,6 @@ impl Keyed {
         Self { definition, join: Join::Only, parts: SmallVec::from_buf([command]), step: Some(Box::new(step)) }
     }
 
-    pub(super) fn is_in_program(&self) -> bool {
-        self.step.is_some()
-    }
-
     /// Takes the answers to its parts, and joins them.
     pub(super) fn answer(&self, answers: &mut impl Iterator<Item = Answer>) -> Answer {
         let answer = match self.join {

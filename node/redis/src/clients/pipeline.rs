@@ -238,13 +238,12 @@ impl Pipeline {
         )
     }
 
-    /// A full store refuses a program as a whole. Returns the key hashes at which that has hit several requests.
+    /// A full store refuses the commands at one key hash as a whole. Returns the key hashes at which that has hit several requests.
     fn refused_together(&self, turns: &[Turn]) -> Vec<KeyHash> {
         let is_full = |position: &usize| self.answers[*position].refusal() == Some(&Refusal::FULL);
-        let is_in_program = |position: &usize| matches!(&self.commands[self.sources[*position].command], Queued::ToOwners(keyed) if keyed.is_in_program());
         let sent = self.units.iter().zip(turns).filter(|(_, turn)| matches!(turn, Turn::Now | Turn::Early));
         let sent = sent.map(|(unit, _)| unit);
-        let refused = sent.clone().filter(|unit| is_full(&unit.parts[0]) && unit.parts.iter().any(is_in_program));
+        let refused = sent.clone().filter(|unit| is_full(&unit.parts[0]));
         let mut key_hashes = Vec::from_iter(refused.filter_map(|unit| unit.key_hash));
         key_hashes.dedup();
         key_hashes.retain(|key_hash| {

@@ -388,7 +388,7 @@ pub(crate) fn position_of(spec: &Spec) -> Option<usize> {
 }
 
 /// Like [`definition`], but also finds the commands that only nodes send.
-pub(super) fn definition_at_owner(name: &[u8]) -> Option<&'static Definition> {
+pub(crate) fn definition_at_owner(name: &[u8]) -> Option<&'static Definition> {
     definition(name)
         .or_else(|| INTERNAL.iter().find(|internal| name.eq_ignore_ascii_case(internal.spec.name.as_bytes())))
 }

@@ -36,7 +36,7 @@ mod program;
 mod running;
 mod several;
 mod turns;
-mod workspace;
+pub(super) mod workspace;
 
 /// Longer scripts skip the first run, because compiling them takes too long.
 const QUICK_TEXT_BYTES_MAX: usize = 64 << 10;
@@ -312,7 +312,7 @@ fn store(
     }
     let writes_before = replica.writes_so_far();
     let has_room_for_receipt = program.ticket.is_none_or(|ticket| ticket.fits(replica, key_hash));
-    if !has_room_for_receipt || !transaction.apply(replica, now, key_hash, copies) {
+    if !has_room_for_receipt || transaction.apply(replica, now, key_hash, copies).is_err() {
         return refuse(OwnerRefusal::Full);
     }
     if let (Some(ticket), Ending::Answer(Completion { answer, messages, .. })) = (program.ticket, ending)

@@ -27,6 +27,7 @@ use crate::wire::{
     ANSWER_BYTES_MAX, Batch, BatchReplies, COMMANDS_MAX, ReceivedBatch, SERVICE, Senders, Ticket, unix_ms,
 };
 
+mod admission;
 mod fairness;
 mod prepared;
 
@@ -200,7 +201,7 @@ enum Decision {
     Recall(RecalledReplies),
     /// The majority rule refuses them, because their values may be at lost members.
     Refuse,
-    /// Their receipt would not fit.
+    /// They would not fit, or their receipt.
     Full,
     /// They get no reply, and the client's node sends them again.
     Postpone,
@@ -270,16 +271,18 @@ fn run_all(
             if let Some(run) = ticketed.take() {
                 run.end(database, &replies);
             }
+            database.store.end_admission();
             last_key_hash = Some(key_hash);
+            let client_end = further_clients.peek().map_or(usize::MAX, |next| **next);
+            let of_client = commands.iter().take(client_end).skip(at);
+            let together = &commands[at..at + of_client.take_while(|other| other.key_hash == key_hash).count()];
             database.place = key_hash;
             let has_room = count < COMMANDS_MAX && reply_bytes < ANSWER_BYTES_MAX && worked < WORK_BYTES_MAX;
             let delays_others = is_shared && fairness::is_large(database, command.key());
             decision = if !has_room || delays_others || !is_available(database, command.name()) {
                 Decision::Postpone
             } else if database.store.has_losses() {
-                let client_end = further_clients.peek().map_or(usize::MAX, |next| **next);
-                let together = commands.iter().take(client_end).skip(at).take_while(|other| other.key_hash == key_hash);
-                let basis = database.basis_in_gaps(basis, together.map(|other| &other.arguments));
+                let basis = database.basis_in_gaps(basis, together.iter().map(|other| &other.arguments));
                 basis.map_or(Decision::Refuse, Decision::Run)
             } else {
                 Decision::Run(basis)
@@ -298,6 +301,9 @@ fn run_all(
             // The receipt of a repeated write also records this, so that no earlier attempt can run.
             if matches!(decision, Decision::Run(_)) && is_held(key_hash) {
                 decision = Decision::Hold;
+            }
+            if matches!(decision, Decision::Run(_)) && admission::admit(store, database, together).is_err() {
+                decision = Decision::Full;
             }
         }
         replies.push(match decision {
@@ -323,6 +329,7 @@ fn run_all(
             }
         });
     }
+    database.store.end_admission();
     if let Some(run) = ticketed {
         run.end(database, &replies);
     }

@@ -94,6 +94,7 @@ impl From<StoreView> for ClusterView {
             has_transfers: false,
             has_queues: false,
             has_patches: false,
+            shares_room: false,
         };
         let others = others.into_iter().map(|(process, joins)| (process.node, member(process, joins))).collect();
         Self {

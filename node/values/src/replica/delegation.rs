@@ -16,7 +16,7 @@ use super::moving::message::answer_under_epochs;
 use super::saving::start::Saved;
 use super::stored::counter::Writer;
 use super::stored::entries::KeyValue;
-use super::{Access, Merger, Outgoing, Progress, Replica, RequestOutcome, WatcherId, transfer};
+use super::{Access, Merger, Outgoing, Progress, Replica, RequestOutcome, WatcherId, room, transfer};
 
 impl<W> Replica<W> {
     /// An operation on a key that [is missing](Self::is_missing) does not wait: it has to answer with a refusal.
@@ -78,7 +78,7 @@ impl<W> Replica<W> {
             Mode::Epochs(epochs, _) => epochs.poll_timeout(now, &self.stored),
             Mode::Moving(moving) => moving.poll_timeout(now, &self.stored),
         };
-        of_mode.into_iter().chain(self.mode.transfers().poll_timeout()).min()
+        of_mode.into_iter().chain(self.mode.transfers().poll_timeout()).chain(self.poll_room_timeout(now)).min()
     }
 
     pub fn handle_timeout(&mut self, now: Instant) -> bool {
@@ -86,10 +86,12 @@ impl<W> Replica<W> {
         if !self.follows_epochs() {
             self.estimate_fitting_copies(now);
         }
-        match &mut self.mode {
+        let lacks_room = self.handle_room_timeout(now);
+        let has_more = match &mut self.mode {
             Mode::Epochs(epochs, _) => epochs.handle_timeout(now, &mut self.stored),
             Mode::Moving(moving) => moving.handle_timeout(now, &mut self.stored),
-        }
+        };
+        has_more || lacks_room
     }
 
     pub fn await_claim(&mut self, key_hash: KeyHash, caller: W) {
@@ -247,6 +249,11 @@ impl<W> Replica<W> {
         }
     }
 
+    /// How many values this node has handed over without all their replicas, because their holders are full.
+    pub(crate) fn unreplicated(&self) -> u64 {
+        self.mode.moving().map_or(0, |moving| moving.unreplicated)
+    }
+
     pub fn progress(&self) -> Progress {
         match &self.mode {
             Mode::Epochs(epochs, _) => epochs.progress(),
@@ -263,7 +270,7 @@ impl<W> Replica<W> {
 
     pub fn has_requests(&self) -> bool {
         match &self.mode {
-            mode if mode.transfers().has_requests() => true,
+            mode if mode.transfers().has_requests() || self.has_room_requests() => true,
             Mode::Epochs(epochs, _) => epochs.has_requests(),
             Mode::Moving(moving) => moving.has_requests(),
         }
@@ -274,11 +281,14 @@ impl<W> Replica<W> {
             Mode::Epochs(epochs, _) => epochs.poll_request(now, &self.stored),
             Mode::Moving(moving) => moving.poll_request(now, &mut self.stored),
         };
-        of_mode.or_else(|| self.mode.transfers_mut().poll_request(now, &self.stored))
+        of_mode
+            .or_else(|| self.poll_room_request())
+            .or_else(|| self.mode.transfers_mut().poll_request(now, &self.stored))
     }
 
     pub fn handle_answer(&mut self, now: Instant, id: u64, answer: RequestOutcome<'_>) {
         match &mut self.mode {
+            _ if room::has_sent(id) => self.handle_room_answer(now, id, answer),
             _ if transfer::has_sent(id) => self.handle_transfer_answer(now, id, answer),
             Mode::Epochs(epochs, _) => epochs.handle_answer(now, &mut self.stored, id, answer),
             Mode::Moving(moving) => moving.handle_answer(now, &mut self.stored, id, answer),
@@ -292,6 +302,7 @@ impl<W> Replica<W> {
     pub(crate) fn handle_received(&mut self, now: Instant, from: Instance, received: Received<'_>) -> Vec<u8> {
         let body = received.body;
         match &mut self.mode {
+            _ if room::is_request(body) => self.handle_room_request(now, from, body),
             _ if transfer::is_request(body) => self.handle_transfer_request(now, from, body),
             Mode::Epochs(..) => answer_under_epochs(body),
             Mode::Moving(moving) => moving.handle_request(now, &mut self.stored, from, received),

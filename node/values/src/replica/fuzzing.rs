@@ -38,6 +38,7 @@ pub fn check_decoders(input: &[u8]) {
 /// A vacancy has its own encoder, which appends nothing else but conflicts.
 fn check_response(response: Response<'_>, mut appended: Appended) {
     let vacancy = std::mem::take(&mut appended.vacancy);
+    appended.unreplicated = 0;
     let both = (response, appended);
     assert_eq!(decode_with_appended(&encode(&both)).as_ref(), Ok(&both));
 

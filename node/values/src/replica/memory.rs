@@ -1,5 +1,6 @@
 //! What takes the memory of a replica, and how full that makes it.
 
+use swimring_membership::Instant;
 use swimring_proto::member_report::MemoryUse;
 
 use super::Replica;
@@ -33,7 +34,7 @@ impl<W> Replica<W> {
     }
 
     /// Without what only its node knows.
-    pub(crate) fn memory_use(&self) -> MemoryUse {
+    pub(crate) fn memory_use(&self, now: Instant) -> MemoryUse {
         let entries = &self.stored.entries;
         let percent = 100.0 * entries.budget.fill(entries.sums.memory());
         MemoryUse {
@@ -43,6 +44,7 @@ impl<W> Replica<W> {
             tombstones: entries.sums.tombstones.memory as u64,
             logs: self.log_bytes() as u64,
             transfers: self.transfer_bytes() as u64,
+            has_nothing_to_evict: self.has_nothing_to_evict(now),
             ..MemoryUse::default()
         }
     }

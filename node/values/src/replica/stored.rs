@@ -15,7 +15,7 @@ use self::cells::{Cells, Layout};
 use self::clock::HybridClock;
 use self::durability::Durability;
 use self::encoding::Item;
-use self::entries::{Change, Entries, Eviction, Evictions, Full, KeyValue, StoreLimits};
+use self::entries::{Change, Entries, Eviction, Evictions, KeyValue, StoreLimits};
 use self::past::Past;
 use self::reservations::Reservations;
 use self::tombstones::DroppedTombstones;
@@ -127,6 +127,8 @@ pub(crate) struct Stored<W> {
     pub(super) past: Past,
     pub(crate) durability: Durability,
     pub(super) evictions: Evictions,
+    /// Whether there are other members, and all of them have `Formats::SHARED_ROOM`.
+    pub(super) shares_room: bool,
     dropped_tombstones: DroppedTombstones,
     /// What transfers have sent, received or found to be there.
     pub(super) moved_bytes: u64,
@@ -154,6 +156,7 @@ impl<W> Stored<W> {
             past: Past::default(),
             durability: Durability::default(),
             evictions: Evictions::default(),
+            shares_room: false,
             dropped_tombstones: DroppedTombstones::default(),
             moved_bytes: 0,
             reservations: Reservations::default(),
@@ -166,6 +169,7 @@ impl<W> Stored<W> {
 
     pub(super) fn follow(&mut self, view: Arc<ClusterView>) {
         self.versions.note_new_view();
+        self.shares_room = !view.others.is_empty() && view.shares_room();
         self.view = Some(view);
     }
 
@@ -194,24 +198,18 @@ impl<W> Stored<W> {
         if self.view.as_deref().is_some_and(can_take) { held } else { 0 }
     }
 
-    /// Takes an entry of another store, which `patch` may have made of the present one. An owner does so beyond all limits, or it would
-    /// call the value absent. A cache may.
-    pub(super) fn take(&mut self, now: Instant, change: Change, patch: Option<&[u8]>) -> Result<(), Full> {
-        let is_cached = match self.evictions.policy {
-            Eviction::None => false,
-            _ if entries::is_never_evicted(change.content.key()) => false,
-            Eviction::VolatileLru | Eviction::VolatileTtl => change.expires.is_some(),
-            _ => true,
-        };
-        let may_refuse = || is_cached || self.access(change.place) == Access::Elsewhere;
-        if !self.entries.has_room_to_take(now, &change) && may_refuse() {
-            return Err(Full);
-        }
+    /// Takes an entry of another store, which `patch` may have made of the present one, whatever the limits say.
+    pub(super) fn take(&mut self, change: Change, patch: Option<&[u8]>) {
         match patch {
             Some(patch) => self.entries.replace_patched(change, patch, false),
             None => self.entries.replace(change),
         }
-        Ok(())
+    }
+
+    /// Whether the store gets back to the level of clients by itself, because values that it holds are evicted.
+    pub(super) fn makes_room(&self) -> bool {
+        let Evictions { policy, exhausted_at, .. } = self.evictions;
+        policy != Eviction::None && exhausted_at.is_none() && self.shares_room
     }
 
     /// Makes the memory for a key and a value.

@@ -37,6 +37,7 @@ pub(super) struct Switch {
 impl<W> Replica<W> {
     /// Follows a new view. To be called before any operation runs under it.
     pub(crate) fn follow(&mut self, now: Instant, view: ClusterView) {
+        self.follow_members_for_room(now, &view);
         let view = Arc::new(view);
         self.stored.follow(Arc::clone(&view));
         let chosen = view.majority.as_ref().and_then(|majority| majority.chosen.clone());

@@ -1,44 +1,18 @@
-//! The writes of an owner: values, edits of collections and deletions, and how it makes room for them.
-
-use std::cell::Cell;
+//! The writes of an owner: values, edits of collections and deletions.
 
 use swimring_membership::Instant;
 use swimring_ring::KeyHash;
 
 use super::mode::Mode;
-use super::stored::agenda::has_obligations;
 use super::stored::budget::Level;
 use super::stored::collection::{self, Collection, ELEMENT_BYTES, Kind};
 use super::stored::counter::KEYS_WITH_KINDS;
-use super::stored::entries::{
-    self, Change, EVICTED_FOR, EVICTED_IN_CROWD_FOR, Edited, Entry, Eviction, Full, KeyValue, PeerId, Room, Victim,
-};
+use super::stored::entries::{self, Change, Edited, Entry, Full, KeyValue, PeerId, Room};
 use super::stored::receipts::{self, WriteId};
-use super::stored::{Access, Basis, FRAME_BYTES, VersionRef, entity, patch};
+use super::stored::{Basis, FRAME_BYTES, VersionRef, entity, patch};
 use super::{Replica, WriteOptions};
 
 impl<W> Replica<W> {
-    /// Sets what the store does when it is full.
-    pub(crate) fn set_eviction(&mut self, policy: Eviction) {
-        self.stored.evictions.policy = policy;
-    }
-
-    /// How many values the store has evicted.
-    pub(crate) fn evicted(&self) -> u64 {
-        self.stored.evictions.count
-    }
-
-    /// Lets the caller of a command tell a refusal for lack of room from the command's own errors.
-    #[doc(hidden)]
-    pub fn note_refused_write(&mut self) {
-        self.stored.evictions.refused += 1;
-    }
-
-    #[doc(hidden)]
-    pub fn refused_writes(&self) -> u64 {
-        self.stored.evictions.refused
-    }
-
     /// Most bytes of a key and its value together.
     pub(crate) fn entry_bytes_max(&self) -> usize {
         self.stored.config.message_bytes_max.saturating_sub(FRAME_BYTES)
@@ -63,9 +37,10 @@ impl<W> Replica<W> {
         self.stored.view.as_ref().is_none_or(|view| view.has_queues())
     }
 
-    fn is_too_long_value(&self, content: &KeyValue) -> bool {
-        let is_collection = || content.key().first() == Some(&KEYS_WITH_KINDS) && Kind::of(content.value()).is_some();
-        self.is_too_long(content.bytes()) && (!is_collection() || self.is_too_long_collection(content.bytes()))
+    pub(super) fn is_too_long_value(&self, key: &[u8], value: &[u8]) -> bool {
+        let bytes = key.len() + value.len();
+        let is_collection = || key.first() == Some(&KEYS_WITH_KINDS) && Kind::of(value).is_some();
+        self.is_too_long(bytes) && (!is_collection() || self.is_too_long_collection(bytes))
     }
 
     /// Whether a collection with so many elements could not be opened even in an empty store.
@@ -97,11 +72,10 @@ impl<W> Replica<W> {
         options: WriteOptions,
         basis: Basis,
     ) -> Result<u64, Full> {
-        if self.is_too_long_value(&content) || !self.may_write(key_hash) {
+        if self.is_too_long_value(content.key(), content.value()) || !self.may_write(key_hash) {
             return Err(Full);
         }
-        if !(self.stored.entries.fits(Room::for_new(&content), Level::Clients)
-            && self.may_grow(key_hash, options.copies))
+        if !self.has_room(key_hash, options.copies, Room::for_new(&content))
             && let Some(growth) = self.stored.entries.growth(now, key_hash, &content)
         {
             self.make_room(now, key_hash, options.copies, growth)?;
@@ -172,7 +146,7 @@ impl<W> Replica<W> {
         if is_large_collection || !has_reader { None } else { patch::between(old.value(), new.value()) }
     }
 
-    fn has_peers(&self) -> bool {
+    pub(super) fn has_peers(&self) -> bool {
         self.stored.view.as_ref().is_some_and(|view| !view.others.is_empty())
     }
 
@@ -189,17 +163,8 @@ impl<W> Replica<W> {
     }
 
     /// Under epochs, only the owner's writes may change an arc, whatever a caller has overlooked.
-    fn may_write(&self, key_hash: KeyHash) -> bool {
+    pub(super) fn may_write(&self, key_hash: KeyHash) -> bool {
         !self.follows_epochs() || self.stored.serving.has(key_hash)
-    }
-
-    /// Whether the holders of a key have room for more. A cache makes room by itself.
-    fn may_grow(&self, key_hash: KeyHash, copies: u8) -> bool {
-        let evicts = self.stored.evictions.policy != Eviction::None;
-        match &self.mode {
-            Mode::Moving(moving) => evicts || moving.may_grow(key_hash, copies),
-            Mode::Epochs(epochs, _) => epochs.may_grow(key_hash, evicts),
-        }
     }
 
     fn copy(
@@ -220,7 +185,7 @@ impl<W> Replica<W> {
         }
     }
 
-    fn sweep(&mut self, now: Instant) -> bool {
+    pub(super) fn sweep(&mut self, now: Instant) -> bool {
         match &mut self.mode {
             Mode::Epochs(epochs, _) => epochs.sweep(now, &mut self.stored),
             Mode::Moving(moving) => moving.sweep(now, &mut self.stored),
@@ -247,13 +212,9 @@ impl<W> Replica<W> {
     ) -> Result<(), Full> {
         let held = self.get(now, key_hash, key).filter(|_| self.may_write(key_hash)).ok_or(Full)?;
         let writes = held.writes().saturating_add(1);
-        let (elements, bytes) = collection::growth(edits);
-        if elements > 0 {
-            if self.is_too_long_collection(key.len() + held.whole_bytes() + bytes) {
-                return Err(Full);
-            }
-            let index_bytes = held.uncounted_bytes();
-            let growth = Room::for_bytes(index_bytes + bytes + elements * ELEMENT_BYTES);
+        if let Some(growth) = self.growth_by_edits(held, edits)?
+            && !self.has_room(key_hash, options.copies, growth)
+        {
             self.make_room(now, key_hash, options.copies, growth)?;
         }
         let WriteOptions { expires, copies, .. } = options;
@@ -267,6 +228,18 @@ impl<W> Replica<W> {
             self.remove(now, key_hash, key, options, Basis::EarlierValue);
         }
         Ok(())
+    }
+
+    /// `None` if they add no element. Fails if the collection may get too long.
+    pub(super) fn growth_by_edits(&self, held: &Entry, edits: &[u8]) -> Result<Option<Room>, Full> {
+        let (elements, bytes) = collection::growth(edits);
+        if elements == 0 {
+            return Ok(None);
+        }
+        if self.is_too_long_collection(held.content().key().len() + held.whole_bytes() + bytes) {
+            return Err(Full);
+        }
+        Ok(Some(Room::for_bytes(held.uncounted_bytes() + bytes + elements * ELEMENT_BYTES)))
     }
 
     /// For the snapshots of an export. Writes must not go this way, because they would get no copies.
@@ -328,7 +301,7 @@ impl<W> Replica<W> {
         self.put_tombstone(now, key_hash, id.receipt(key_hash, answer), options, Basis::Nothing);
     }
 
-    fn put_tombstone(
+    pub(super) fn put_tombstone(
         &mut self,
         now: Instant,
         key_hash: KeyHash,
@@ -354,81 +327,5 @@ impl<W> Replica<W> {
         });
         self.copy(now, key_hash, change, None, options);
         self.stored.on_write(now, key_hash, change, None);
-    }
-
-    /// Removes expired values, and evicts others, until so many more values and bytes fit. Values at `key_hash` stay, because the running
-    /// command or transaction may use them.
-    ///
-    /// A store that is far above its limits, as after the death of another node, evicts twice what each write adds. So no write takes long.
-    fn make_room(&mut self, now: Instant, key_hash: KeyHash, copies: u8, growth: Room) -> Result<(), Full> {
-        let limits = self.stored.entries.limits();
-        let has_peers = self.has_peers();
-        let mut freed = Room::default();
-        let never_fits = growth.entries > limits.entries_max
-            || growth.bytes > limits.bytes_max
-            || growth.memory() > self.stored.entries.budget.usual_limit();
-        if never_fits || !self.may_grow(key_hash, copies) {
-            return Err(Full);
-        }
-        while !self.stored.entries.fits(growth, Level::Clients) {
-            if freed.entries > growth.entries && freed.bytes >= 2 * growth.bytes {
-                // What the evictions have freed may not have left the process.
-                let entries = &self.stored.entries;
-                let endangers_process =
-                    entries.budget.excess() > 0 && !entries.fits_budget(growth, Level::WholeReserve);
-                return if endangers_process { Err(Full) } else { Ok(()) };
-            }
-            if self.sweep(now) {
-                continue;
-            }
-            let has_held_values = Cell::new(false);
-            let has_evictable_copies = Cell::new(false);
-            let is_own = |entry: &Entry| {
-                let is_copy = self.stored.access(entry.place()) != Access::Served;
-                let is_served = entry.place() != key_hash && !is_copy;
-                let is_held = has_obligations(entry);
-                has_held_values.set(has_held_values.get() || is_served && is_held);
-                has_evictable_copies.set(has_evictable_copies.get() || is_copy && !is_held);
-                is_served && !is_held
-            };
-            let mut cursor = self.stored.evictions.cursor;
-            let victim = self.stored.entries.victim(self.stored.evictions.policy, &mut cursor, is_own);
-            self.stored.evictions.cursor = cursor;
-            let victim = match victim {
-                Victim::Found(victim) => victim,
-                // The timers and effects of those values need the reserve. If copies fill the store, they keep its second half.
-                Victim::OfOthers if has_held_values.get() => {
-                    let may_borrow = has_evictable_copies.get() && self.stored.entries.fits(growth, Level::HalfReserve);
-                    return if may_borrow { Ok(()) } else { Err(Full) };
-                }
-                // Copies fill the store. Their owners evict them.
-                Victim::OfOthers if has_peers && self.stored.entries.fits(growth, Level::WholeReserve) => break,
-                Victim::OfOthers | Victim::None => return Err(Full),
-            };
-            freed.entries += 1;
-            freed.bytes += victim.bytes();
-            let ends = self.eviction_ends(now);
-            let options = WriteOptions { expires: Some(ends), copies: victim.copies(), awaits_copies: false };
-            self.put_tombstone(
-                now,
-                victim.place(),
-                KeyValue::new(victim.content().key(), b""),
-                options,
-                Basis::EarlierValue,
-            );
-            self.stored.evictions.count += 1;
-        }
-        Ok(())
-    }
-
-    /// When the tombstone of a value that is evicted now expires.
-    fn eviction_ends(&self, now: Instant) -> Instant {
-        if self.stored.entries.is_crowded_by_tombstones() {
-            now + EVICTED_IN_CROWD_FOR
-        } else if self.stored.entries.has_many_tombstones() {
-            now + EVICTED_FOR
-        } else {
-            entries::deletion_ends(now)
-        }
     }
 }

@@ -8,7 +8,7 @@ use swimring_proto::view::View;
 use swimring_proto::winding_down::Others;
 use swimring_runtime::host::Host;
 
-use super::Store;
+use super::{Replica, Store};
 use crate::node::Values;
 
 /// How often the node checks whether other nodes have its values.
@@ -18,7 +18,7 @@ const ASK_EVERY: Duration = Duration::from_millis(500);
 
 impl Values {
     /// Prefills the successors, gives up the keys, and waits until other nodes have the values. Returns false if progress has
-    /// stopped before that.
+    /// stopped before that, or if they have no room for all replicas.
     pub async fn hand_over(&self) -> bool {
         let host = self.host();
         let Some(store) = self.store() else { return true };
@@ -46,7 +46,7 @@ async fn await_takeover(host: &Host, store: &Store) -> bool {
         let now = clock.now();
         let left = store.leftovers();
         if left == 0 {
-            return true;
+            return has_left_replicas(store);
         }
         patience.note_leftovers(now, left, store.follows_epochs());
         patience.note_progress(now, store.rebalancing());
@@ -64,4 +64,15 @@ async fn await_takeover(host: &Host, store: &Store) -> bool {
         }
         clock.wait_until(now + POLL_EVERY).await;
     }
+}
+
+fn has_left_replicas(store: &Store) -> bool {
+    let values = store.with(Replica::unreplicated).unwrap_or(0);
+    if values > 0 {
+        tracing::warn!(
+            values,
+            "the other nodes have taken these values over, but are too full for all their replicas: add a member"
+        );
+    }
+    values == 0
 }

@@ -10,7 +10,7 @@ use swimring_proto::member_report::MemoryUse;
 use swimring_proto::reserve::growth_without_largest;
 use swimring_ring::Ring;
 
-use super::{Held, Replica, Store};
+use super::{Held, Store};
 use crate::replica::stored::budget::{Budget, ENTRY_BYTES};
 use crate::replica::stored::entries::StoreLimits;
 use crate::replica::stored::view::Chosen;
@@ -72,7 +72,7 @@ impl Store {
         MemoryUse {
             resident: self.resident_bytes(),
             clients: (clients.connection_bytes() + clients.buffer_bytes.load(Relaxed)) as u64,
-            ..self.with(Replica::memory_use).unwrap_or_default()
+            ..self.now().and_then(|now| self.with(|replica| replica.memory_use(now))).unwrap_or_default()
         }
     }
 

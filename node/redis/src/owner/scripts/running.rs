@@ -7,7 +7,7 @@ use swimring_membership::{Rng, codec};
 use swimring_values::store::Store;
 
 use super::program::{Program, ProgramStep, Script};
-use super::workspace::{Transaction, Workspace};
+use super::workspace::{Found, Transaction, Workspace};
 use super::{Runner, Tier};
 use crate::channels::{Channels, Kind, Message};
 use crate::commands::blocking::Blocking;
@@ -67,7 +67,7 @@ pub(super) struct Running<'a> {
     channels: &'a Channels,
     consumers: &'a Consumers,
     limits: Limits,
-    workspace: Workspace<'a>,
+    workspace: Workspace,
     /// The position of the running step.
     step: usize,
     answer: Vec<u8>,
@@ -269,9 +269,11 @@ impl<'a> Running<'a> {
         }
         let mut allowance = Allowance::of(self.limits);
         let mut replies = Vec::with_capacity(parts.len());
+        let now = self.workspace.now();
+        let read = |name: &[u8]| self.store.change(|replica| Found::at(replica, now, self.program.request.hash, name));
         for part in &parts {
             let words: SmallVec<[&[u8]; 16]> = part.iter().map(|word| &**word).collect();
-            let reply = self.workspace.run(self.database, self.unix_ms, &words)?;
+            let reply = self.workspace.run(self.database, self.store.unix_ms_at(now, self.unix_ms), &words, read)?;
             allowance.take(memory_of(&reply))?;
             self.was_refused |= matches!(reply, Reply::Error(_)) && [full(), too_many_repetitions()].contains(&reply);
             replies.push(reply);

@@ -7,10 +7,10 @@ use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Instant, NodeId};
 use swimring_ring::KeyHash;
 use swimring_values::replica::stored::cells::Layout;
-use swimring_values::replica::stored::collection::{Collection, Kind, growth};
+use swimring_values::replica::stored::collection::{Collection, Kind};
 use swimring_values::replica::stored::counter::Writer;
-use swimring_values::replica::stored::entries::{Change, Entry, KeyValue, PeerId};
-use swimring_values::replica::{self, Basis, StoreConfig, WriteOptions};
+use swimring_values::replica::stored::entries::{Change, Entry, Full, KeyValue, PeerId};
+use swimring_values::replica::{self, Basis, Intent, StoreConfig, WriteOptions};
 use swimring_values::store::{Replica, Store};
 
 use crate::commands::inline_key;
@@ -25,8 +25,7 @@ const STORE: PeerId = PeerId(1);
 const KEY_OVERHEAD_BYTES: usize = 400;
 
 /// The keys of one run of a script.
-pub(super) struct Workspace<'a> {
-    store: &'a Store,
+pub(crate) struct Workspace {
     /// All commands of a script see this same time.
     now: Instant,
     key_hash: KeyHash,
@@ -44,6 +43,19 @@ struct Key {
     original: Option<Box<Original>>,
     /// What its change has taken from the allowance.
     changed_bytes: usize,
+}
+
+/// What the store has under a key. The default is that of a store whose node has ended.
+#[derive(Default)]
+pub(crate) struct Found {
+    writer: Option<Writer>,
+    original: Option<Box<Original>>,
+}
+
+impl Found {
+    pub(crate) fn at(replica: &mut Replica, now: Instant, key_hash: KeyHash, name: &[u8]) -> Self {
+        Self { writer: Some(replica.writer(now)), original: Original::read(replica, now, key_hash, name).map(Box::new) }
+    }
 }
 
 /// An entry as the script found it.
@@ -67,7 +79,7 @@ enum NewValue {
 
 /// The keys that a script has used, with its changes.
 #[derive(Default)]
-pub(super) struct Transaction(Vec<UsedKey>);
+pub(crate) struct Transaction(Vec<UsedKey>);
 
 struct UsedKey {
     name: Vec<u8>,
@@ -76,8 +88,8 @@ struct UsedKey {
     new: Option<NewValue>,
 }
 
-impl<'a> Workspace<'a> {
-    pub(super) fn new(store: &'a Store, now: Instant, key_hash: KeyHash, limits: Limits) -> Self {
+impl Workspace {
+    pub(crate) fn new(store: &Store, now: Instant, key_hash: KeyHash, limits: Limits) -> Self {
         let copies = replica::Replica::new(StoreConfig {
             me: NodeId::from_u128(0),
             process_id: 0,
@@ -87,20 +99,29 @@ impl<'a> Workspace<'a> {
             seed: 0,
             allocate: KeyValue::new,
         });
-        Self { store, now, key_hash, copies, writer: None, keys: OrderedMap::new(), allowance: Allowance::of(limits) }
+        Self { now, key_hash, copies, writer: None, keys: OrderedMap::new(), allowance: Allowance::of(limits) }
     }
 
-    /// Runs a command in a database. Its keys are valid, and live at the workspace's key hash.
-    pub(super) fn run(&mut self, number: u8, unix_ms: i64, command: &[&[u8]]) -> Result<Reply, Exceeded> {
+    pub(super) fn now(&self) -> Instant {
+        self.now
+    }
+
+    /// Runs a command in a database. Its keys are valid, and live at the workspace's key hash. `read` gets one from the store.
+    pub(crate) fn run(
+        &mut self,
+        number: u8,
+        unix_ms: i64,
+        command: &[&[u8]],
+        mut read: impl FnMut(&[u8]) -> Found,
+    ) -> Result<Reply, Exceeded> {
         let keys = command[1..].iter().take(count_keys(command[0]));
         let names: SmallVec<[_; 2]> = keys.map(|key| inline_key(number, key)).collect();
         for name in &names {
-            if !self.keys.contains_key(&**name) && !self.copy(name)? {
+            if !self.keys.contains_key(&**name) && !self.copy(name, read(name))? {
                 return Ok(full());
             }
         }
         let Self { now, key_hash, writer, .. } = *self;
-        let unix_ms = self.store.unix_ms_at(now, unix_ms);
         let reply =
             Database { store: &mut self.copies, now, unix_ms, place: key_hash, number, copies: 0, writer }.run(command);
         for name in &names {
@@ -110,12 +131,9 @@ impl<'a> Workspace<'a> {
     }
 
     /// Copies a key from the store. Returns whether it fits.
-    fn copy(&mut self, name: &[u8]) -> Result<bool, Exceeded> {
+    fn copy(&mut self, name: &[u8], Found { writer, original }: Found) -> Result<bool, Exceeded> {
         let Self { now, key_hash, .. } = *self;
-        let original = self.store.change(|replica| {
-            self.writer = Some(replica.writer(now));
-            Original::read(replica, now, key_hash, name).map(Box::new)
-        });
+        self.writer = writer.or(self.writer);
         let copied_bytes = match original.as_ref().map(|original| &original.content) {
             Some(Some(content @ KeyValue::Owned(..))) => KEY_OVERHEAD_BYTES + content.bytes(),
             Some(_) => KEY_OVERHEAD_BYTES,
@@ -158,7 +176,7 @@ impl<'a> Workspace<'a> {
     }
 
     /// The keys with the script's changes.
-    pub(super) fn into_changes(self) -> Transaction {
+    pub(crate) fn into_changes(self) -> Transaction {
         let used = |(name, key): (Vec<u8>, Key)| {
             let is_changed = key.differs_from(self.copies.entries().find(self.key_hash, &name));
             let new = is_changed.then(|| NewValue::of(self.copies.get(self.now, self.key_hash, &name)));
@@ -207,29 +225,6 @@ impl NewValue {
     }
 }
 
-impl UsedKey {
-    /// Whether the change may need more room than the original.
-    fn grows(&self) -> bool {
-        let bytes_before = self.original.as_ref().and_then(|original| {
-            let value = original.content.as_ref()?.value();
-            Some(original.collection.as_ref().map_or(value.len(), Collection::whole_bytes))
-        });
-        match &self.new {
-            None | Some(NewValue::Deleted) => false,
-            Some(NewValue::Whole(new, _)) => bytes_before.is_none_or(|before| new.len() > before),
-            Some(NewValue::Edited(edits, _)) => growth(edits).0 > 0,
-        }
-    }
-
-    /// The change that restores the original.
-    fn undo(&self) -> NewValue {
-        let Some(Original { content: Some(content), collection, expires, .. }) = self.original.as_deref() else {
-            return NewValue::Deleted;
-        };
-        NewValue::Whole(collection.as_ref().map_or_else(|| content.value().to_vec(), Collection::encode), *expires)
-    }
-}
-
 impl Transaction {
     pub(super) fn names(&self) -> impl Iterator<Item = &[u8]> {
         self.0.iter().map(|key| &*key.name)
@@ -246,29 +241,39 @@ impl Transaction {
         })
     }
 
-    /// Stores the changes. Returns false if they do not fit, and nothing has changed then.
-    pub(super) fn apply(&self, replica: &mut Replica, now: Instant, key_hash: KeyHash, copies: u8) -> bool {
+    fn changes(&self) -> impl Iterator<Item = (&[u8], &NewValue)> {
+        self.0.iter().filter_map(|key| Some((&*key.name, key.new.as_ref()?)))
+    }
+
+    /// Makes room for all changes. See [`Replica::admit`].
+    pub(crate) fn admit(&self, replica: &mut Replica, now: Instant, key_hash: KeyHash, copies: u8) -> Result<(), Full> {
+        let intents = self.changes().map(|(name, new)| match new {
+            NewValue::Deleted => (name, Intent::Delete),
+            NewValue::Whole(value, _) => (name, Intent::Put(value)),
+            NewValue::Edited(edits, _) => (name, Intent::Edit(edits)),
+        });
+        replica.admit(now, key_hash, copies, intents)
+    }
+
+    /// Stores all changes, or none.
+    pub(super) fn apply(&self, replica: &mut Replica, now: Instant, key_hash: KeyHash, copies: u8) -> Result<(), Full> {
+        self.admit(replica, now, key_hash, copies)?;
         let terms = |expires| WriteOptions { expires, copies, awaits_copies: true };
-        let mut set = |name: &[u8], new: &NewValue| match new {
-            NewValue::Deleted => {
-                replica.remove(now, key_hash, name, terms(None), Basis::EarlierValue);
-                true
-            }
-            NewValue::Whole(value, expires) => {
-                let content = replica.allocate(name, value);
-                replica.write(now, key_hash, content, terms(*expires), Basis::EarlierValue).is_ok()
-            }
-            NewValue::Edited(edits, expires) => replica.edit(now, key_hash, name, edits, terms(*expires)).is_ok(),
-        };
-        let mut changes: Vec<_> = self.0.iter().filter_map(|key| Some((key, key.new.as_ref()?))).collect();
-        // Only a change that grows can be refused, so those come first.
-        changes.sort_by_cached_key(|(key, _)| !key.grows());
-        let Some(refused) = changes.iter().position(|(key, new)| !set(&key.name, new)) else { return true };
-        // Backwards, so that each original gets the room that it has had.
-        for (key, _) in changes[..refused].iter().rev() {
-            let is_restored = set(&key.name, &key.undo());
-            debug_assert!(is_restored);
+        for (name, new) in self.changes() {
+            let stored = match new {
+                NewValue::Deleted => {
+                    replica.remove(now, key_hash, name, terms(None), Basis::EarlierValue);
+                    Ok(())
+                }
+                NewValue::Whole(value, expires) => {
+                    let content = replica.allocate(name, value);
+                    replica.write(now, key_hash, content, terms(*expires), Basis::EarlierValue).map(drop)
+                }
+                NewValue::Edited(edits, expires) => replica.edit(now, key_hash, name, edits, terms(*expires)),
+            };
+            debug_assert_eq!(stored, Ok(()), "an admitted change is stored");
         }
-        false
+        replica.end_admission();
+        Ok(())
     }
 }

@@ -80,8 +80,8 @@ impl<W> Epochs<W> {
         let Inbound { next, last_step: step, .. } = self.links[place].inbound;
         let one_more = Room { entries: 1, bytes: 0 };
         let entries = &stored.entries;
-        let is_full =
-            !entries.fits_limits(one_more, Level::WholeReserve) || !entries.fits_budget(one_more, Level::Clients);
+        let level = if stored.makes_room() { Level::HalfReserve } else { Level::Clients };
+        let is_full = !entries.fits_limits(one_more, Level::WholeReserve) || !entries.fits_budget(one_more, level);
         let confirms = stored.durability.may_confirm(step);
         let saved_before = self.links[place].inbound.follow_disk(&stored.durability);
         Some(Receipt { time: stored.time(now), next, confirms, is_full, step, saved_before })

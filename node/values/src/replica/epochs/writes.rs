@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use swimring_membership::Instant;
+use swimring_membership::{Instant, NodeId};
 use swimring_ring::KeyHash;
 
 use super::Epochs;
@@ -41,14 +41,22 @@ impl<W> Epochs<W> {
         }
     }
 
-    /// Whether the holders of a key have room for more, or make it by evicting values.
-    pub(crate) fn may_grow(&self, key_hash: KeyHash, evicts: bool) -> bool {
-        let has_room = |place: usize| {
-            (evicts || !self.links[place].is_full) && self.links[place].outbound.backlog_bytes() < BACKLOG_BYTES_MAX
-        };
-        self.positions
-            .bundle(self.positions.arc_of(key_hash))
-            .is_some_and(|bundle| places(bundle.holders).all(has_room))
+    /// The places of the other holders of a key that this node serves.
+    fn places_of_holders(&self, key_hash: KeyHash) -> impl Iterator<Item = usize> {
+        self.positions.bundle(self.positions.arc_of(key_hash)).into_iter().flat_map(|bundle| places(bundle.holders))
+    }
+
+    pub(crate) fn is_held_by(&self, key_hash: KeyHash, node: NodeId) -> bool {
+        self.places_of_holders(key_hash).any(|place| self.links[place].process.node == node)
+    }
+
+    pub(crate) fn full_holders(&self, key_hash: KeyHash) -> impl Iterator<Item = NodeId> {
+        let full = self.places_of_holders(key_hash).filter(|place| self.links[*place].is_full);
+        full.map(|place| self.links[place].process.node)
+    }
+
+    pub(crate) fn has_long_backlog(&self, key_hash: KeyHash) -> bool {
+        self.places_of_holders(key_hash).any(|place| self.links[place].outbound.backlog_bytes() >= BACKLOG_BYTES_MAX)
     }
 
     /// The bytes that holders still have to get.

@@ -78,6 +78,11 @@ impl Changes {
         self.groups.contains_key(&group)
     }
 
+    /// Whether one with this version or an earlier one waits.
+    pub(super) fn has_up_to(&self, version: u64) -> bool {
+        self.groups.has_value(|waiting| waiting.iter().any(|change| change.version <= version))
+    }
+
     /// How many wait.
     pub(super) fn len(&self) -> usize {
         self.count

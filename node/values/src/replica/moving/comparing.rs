@@ -197,7 +197,8 @@ impl<W> Moving<W> {
             let finding = match sender {
                 Some(sender) if scope.is_valid(stored) && scope.cells.iter().all(is_theirs) => {
                     let holder = sender.counts.then_some(sender.peer);
-                    let source = Source { holder, apart_since: self.outages.apart_since(from.node) };
+                    let source =
+                        Source { holder, apart_since: self.outages.apart_since(from.node), is_admitted: false };
                     self.examine(now, stored, from, manifest, source)
                 }
                 _ => Finding::Later,

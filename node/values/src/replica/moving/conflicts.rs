@@ -29,6 +29,8 @@ pub(super) struct Source {
     pub(super) holder: Option<PeerId>,
     /// See `Outages::apart_since`.
     pub(super) apart_since: Option<u64>,
+    /// Whether it is the owner, and has admitted the write for this holder.
+    pub(super) is_admitted: bool,
 }
 
 impl Source {

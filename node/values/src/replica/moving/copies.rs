@@ -14,7 +14,7 @@ use super::lookup_table::LookupTable;
 use super::message::{Appended, Items, RequestOptions, Response};
 use super::peer::{Kind, Peer};
 use super::requests::{RETRY_AFTER, Sent};
-use super::siblings::siblings_of;
+use super::siblings::{Cause, siblings_of};
 use super::vacancy::Vacancy;
 use super::{MESSAGE_BYTES, Moving};
 use crate::replica::stored::budget::Level;
@@ -38,6 +38,15 @@ pub(super) struct Sender {
     pub(super) counts: bool,
 }
 
+/// How far an owner is with the replicas of an entry.
+#[derive(Copy, Clone, PartialEq, Eq)]
+pub(super) enum Replication {
+    Complete,
+    Pending,
+    /// The holders that lack it have no room, and the node that waits for them is about to stop.
+    GivenUp,
+}
+
 /// A request to keep entries.
 pub(super) struct Copies<'a> {
     pub(super) time: u64,
@@ -45,8 +54,7 @@ pub(super) struct Copies<'a> {
     /// See [`Received::contents`](super::Received::contents).
     pub(super) contents: Vec<KeyValue>,
     pub(super) bases: &'a [(u32, Base)],
-    /// See [`RequestOptions::ring`].
-    pub(super) ring: Option<u128>,
+    pub(super) options: RequestOptions,
 }
 
 /// The changes for whose copies callers wait.
@@ -392,7 +400,9 @@ impl<W> Moving<W> {
         };
         let is_handover = self.peers[&node].has_transfers && items.entries_from(0).any(has_third_owner);
         let ring = self.view.as_ref().filter(|_| is_handover).map(|view| view.ring.digest());
-        let request = items.request(now, time, bytes, RequestOptions { ring, ..self.options_for(node) })?;
+        let peer = &self.peers[&node];
+        let may_refuse = peer.shares_room && sent.entries.iter().all(|entry| peer.shortage.may_refuse(entry.version));
+        let request = items.request(now, time, bytes, RequestOptions { ring, may_refuse, ..self.options_for(node) })?;
         for change in &followed {
             self.set_follows(stored, change, sent.peer, true);
         }
@@ -466,7 +476,8 @@ impl<W> Moving<W> {
         for entry in &sent.entries {
             peer.sent.insert(entry.key, entry.version);
         }
-        Some((sent, items.request(now, time, bytes, self.options_for(node))?))
+        let may_refuse = peer.shares_room;
+        Some((sent, items.request(now, time, bytes, RequestOptions { may_refuse, ..self.options_for(node) })?))
     }
 
     /// The entries of a group that a holder lacks, and that are not on their way to it.
@@ -498,12 +509,13 @@ impl<W> Moving<W> {
         now: Instant,
         stored: &mut Stored<W>,
         from: Instance,
-        Copies { time, items, contents, bases, ring }: Copies<'_>,
+        Copies { time, items, contents, bases, options }: Copies<'_>,
     ) -> Vec<u8> {
-        let is_handover = ring.is_some() && ring == self.view.as_ref().map(|view| view.ring.digest());
+        let is_handover = options.ring.is_some() && options.ring == self.view.as_ref().map(|view| view.ring.digest());
         let sender = self.sender(from, time);
         stored.clock.hear(now, time);
         let apart_since = self.outages.apart_since(from.node);
+        let has_admitted = !options.may_refuse && self.peers.of_process(from).is_some_and(|peer| peer.shares_room);
         let mut refused = Vec::new();
         let mut outdated = Vec::new();
         let mut conflicts = Vec::new();
@@ -533,14 +545,16 @@ impl<W> Moving<W> {
             if is_mine && !counts || !is_expected {
                 self.checks.add(now, stored.group(key_hash));
             }
-            let source = Source { holder: counts.then_some(peer), apart_since };
+            let is_holder = self.is_holder(key_hash, item.copies);
+            let is_admitted = has_admitted && is_holder && owner == Some(from.node);
+            let source = Source { holder: counts.then_some(peer), apart_since, is_admitted };
             let base = bases.binary_search_by_key(&number, |(of, _)| *of).ok().map(|at| bases[at].1);
             let is_patch = base.is_some() && patch::is_patch(item.value.0);
             // A patch builds on what this node has.
             let rival = if is_mine || is_patch { None } else { self.rival_of(stored, item, source) };
             let merged = match base {
                 Some(base) if is_patch => self.merge_patch(now, stored, item, base, source),
-                Some(base) => self.merge_edits(now, stored, item, base, counts.then_some(peer)),
+                Some(base) => self.merge_edits(now, stored, item, base, source),
                 None => self.merge_with_content(now, stored, item, content, source),
             };
             if merged == Ok(Merged::Newer)
@@ -551,7 +565,7 @@ impl<W> Moving<W> {
             match merged {
                 Ok(Merged::Newer) if is_mine || is_leaving => self.checks.add(now, stored.group(key_hash)),
                 // A spare copy gets no later versions, so it has to go as soon as the holder has caught up.
-                Ok(Merged::Newer) if !self.is_holder(key_hash, item.copies) => {
+                Ok(Merged::Newer) if !is_holder => {
                     self.checks.add(now + SPREAD_AFTER, stored.group(key_hash));
                 }
                 Ok(Merged::Newer) => {}
@@ -560,7 +574,13 @@ impl<W> Moving<W> {
                     self.requests.void_offers(|offered| offered.key == key);
                 }
                 // Until the later version has its copies, the earlier one is not dropped.
-                Ok(Merged::Older) if !is_mine || self.is_copied(stored, key_hash, item.key.0) => {
+                Ok(Merged::Older)
+                    if !is_mine
+                        || stored
+                            .entries
+                            .find(key_hash, item.key.0)
+                            .is_none_or(|later| self.replication_for(from.node, later) != Replication::Pending) =>
+                {
                     // The sender may drop the version that further edits would apply to.
                     let key = stored.entries.key_number(item.key.0);
                     let sent = VersionRef { group: stored.group(key_hash), key, version: item.version };
@@ -574,22 +594,32 @@ impl<W> Moving<W> {
                 }
                 Err(_) => {
                     let room = Room { entries: 1, bytes: item.key.0.len() + item.value.0.len() };
-                    lacks_room |= !stored.entries.fits(room, Level::WholeReserve);
+                    lacks_room |= !is_admitted && !stored.entries.fits(room, Level::WholeReserve);
                     refused.push(number);
                 }
             }
         }
         let mut response = encode(&Response::Copied { time: stored.time(now), refused, outdated });
-        let vacancy = if lacks_room { Vacancy::Exhausted } else { Vacancy::of(&stored.entries) };
+        let vacancy = match lacks_room {
+            true if stored.makes_room() => Vacancy::Scarce,
+            true => Vacancy::Exhausted,
+            false => Vacancy::of(&stored.entries),
+        };
         Appended::encode_for_copies(conflicts, vacancy, &mut response);
         response
     }
 
-    /// Whether all nodes that should have a copy of an entry have it.
-    fn is_copied(&self, stored: &Stored<W>, key_hash: KeyHash, key: &[u8]) -> bool {
-        let Some(entry) = stored.entries.find(key_hash, key) else { return true };
-        let holders = self.holders(key_hash, entry.copies());
-        holders.iter().all(|node| self.peers.get(node).is_some_and(|peer| entry.is_at(peer.id)))
+    /// Whether a node that has an entry of this owner, and is no holder, still has to keep it.
+    pub(super) fn replication_for(&self, keeper: NodeId, entry: &Entry) -> Replication {
+        let holders = self.holders(entry.place(), entry.copies());
+        let holders = holders.iter().map(|node| &self.peers[node]);
+        let mut lacking = holders.filter(|holder| !entry.is_at(holder.id)).peekable();
+        if lacking.peek().is_none() {
+            return Replication::Complete;
+        }
+        let stops = self.peers.get(&keeper).is_some_and(|keeper| keeper.stops);
+        let is_hopeless = stops && lacking.all(|holder| holder.shortage.lacks_replicas());
+        if is_hopeless { Replication::GivenUp } else { Replication::Pending }
     }
 
     pub(super) fn note_copied(
@@ -622,13 +652,13 @@ impl<W> Moving<W> {
                 if outdated.binary_search(&number).is_ok() {
                     self.note_superseded(now, stored, entry.group, entry.key, None);
                     self.note_replicated(*entry);
-                    unneeded.push(*entry);
+                    unneeded.push((*entry, Cause::Outdated));
                 }
                 // Perhaps this node need not keep it any longer.
                 self.checks.add(now, entry.group);
             }
             self.note_confirmed(now, stored, *entry, sent.peer);
         }
-        self.drop_together(stored, sent.to, unneeded);
+        self.drop_together(now, stored, sent.to, unneeded);
     }
 }

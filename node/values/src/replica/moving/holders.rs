@@ -32,7 +32,7 @@ impl<W> Moving<W> {
     }
 
     /// The nodes that should have the copies of an entry.
-    pub(super) fn holders(&self, key_hash: KeyHash, copies: u8) -> SmallVec<[NodeId; COPIES_MAX]> {
+    pub(crate) fn holders(&self, key_hash: KeyHash, copies: u8) -> SmallVec<[NodeId; COPIES_MAX]> {
         if copies == 0 || self.peers.is_empty() {
             return SmallVec::new();
         }

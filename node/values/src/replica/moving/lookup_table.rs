@@ -73,6 +73,10 @@ impl<K: Copy + Ord + Hash, V> LookupTable<K, V> {
         keys
     }
 
+    pub(super) fn has_value(&self, is_wanted: impl Fn(&V) -> bool) -> bool {
+        self.0.iter().any(|(_, value)| is_wanted(value))
+    }
+
     pub(super) fn keys(&self) -> Vec<K> {
         self.keys_where(|_| true)
     }

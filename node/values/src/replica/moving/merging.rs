@@ -12,7 +12,9 @@ use super::conflicts::{Rival, Source};
 use crate::replica::stored::budget::Level;
 use crate::replica::stored::encoding::Item;
 use crate::replica::stored::entity::{self, Entity};
-use crate::replica::stored::entries::{Base, Change, Edited, Full, KeyValue, Merged, PeerId, Room};
+use crate::replica::stored::entries::{
+    Base, Change, Edited, Full, KeyValue, Merged, Room, deletion_ends, is_evictable,
+};
 use crate::replica::stored::outbox::Outbox;
 use crate::replica::stored::versions::is_guess;
 use crate::replica::stored::{Access, FRAME_BYTES, Stored, VersionRef, collection, counter};
@@ -52,11 +54,11 @@ impl<W> Moving<W> {
         content: Option<KeyValue>,
         source: Source,
     ) -> Result<Merged, Full> {
-        let merged = self.weigh(now, stored, item, source)?;
+        let mut merged = self.weigh(now, stored, item, source)?;
         if merged == Merged::Newer {
             let expires = item.ttl_ms.map(|ttl| now + Duration::from_millis(ttl));
             let content = content.unwrap_or_else(|| stored.allocate(item.key.0, item.value.0));
-            self.take_newer(now, stored, item.to_change(content, expires), None)?;
+            merged = self.take_newer(now, stored, item.to_change(content, expires), None, source)?;
         }
         self.note_merged(now, stored, version_of(stored, item), merged, source);
         Ok(merged)
@@ -76,9 +78,9 @@ impl<W> Moving<W> {
         let value = Slice(content.value());
         let item = Item { place: place.0, version, writes, copies, is_deleted, ttl_ms, key, value };
         let version = version_of(stored, &item);
-        let merged = self.weigh(now, stored, &item, source)?;
+        let mut merged = self.weigh(now, stored, &item, source)?;
         if merged == Merged::Newer {
-            self.take_newer(now, stored, staged, None)?;
+            merged = self.take_newer(now, stored, staged, None, source)?;
         }
         self.note_merged(now, stored, version, merged, source);
         Ok(())
@@ -96,10 +98,10 @@ impl<W> Moving<W> {
         let patch = item.value.0;
         let held = stored.entries.find(item.key_hash(), item.key.0).filter(|held| held.base() == Some(base));
         let content = held.and_then(|held| held.patched(patch, stored.config.allocate)).ok_or(Full)?;
-        let merged = self.weigh(now, stored, &Item { value: Slice(content.value()), ..*item }, source)?;
+        let mut merged = self.weigh(now, stored, &Item { value: Slice(content.value()), ..*item }, source)?;
         if merged == Merged::Newer {
             let expires = item.ttl_ms.map(|ttl| now + Duration::from_millis(ttl));
-            self.take_newer(now, stored, item.to_change(content, expires), Some(patch))?;
+            merged = self.take_newer(now, stored, item.to_change(content, expires), Some(patch), source)?;
         }
         self.note_merged(now, stored, version_of(stored, item), merged, source);
         Ok(merged)
@@ -120,7 +122,7 @@ impl<W> Moving<W> {
             return Err(Full);
         }
         if let Some(joined) = self.join(now, stored, item) {
-            stored.take(now, joined, None)?;
+            stored.take(joined, None);
             self.note_compared(stored, item, source);
             stored.release_watchers(key_hash);
             // The other copies have to get it, and the owner if that is another node.
@@ -155,18 +157,56 @@ impl<W> Moving<W> {
         Ok(merged)
     }
 
+    /// Stores a version in place of an earlier one. A store without room for it keeps neither.
     fn take_newer(
         &mut self,
         now: Instant,
         stored: &mut Stored<W>,
         change: Change,
         patch: Option<&[u8]>,
-    ) -> Result<(), Full> {
+        source: Source,
+    ) -> Result<Merged, Full> {
         let key_hash = change.place;
-        stored.take(now, change, patch)?;
+        let fits = source.is_admitted || stored.entries.has_room_to_take(now, &change);
+        if !fits && stored.access(key_hash) == Access::Elsewhere {
+            self.refuse(stored, &change);
+            return Err(Full);
+        }
+        // An owner takes all other values beyond its limits, or it would call them absent.
+        let is_evicted = !fits
+            && is_evictable(stored.evictions.policy, change.content.key(), change.expires.is_some())
+            && entity::due(&change.content).is_none();
+        if is_evicted {
+            self.evict_on_arrival(now, stored, &change);
+        } else {
+            stored.take(change, patch);
+        }
         self.intake.note_taken(now, stored);
         stored.release_watchers(key_hash);
-        Ok(())
+        Ok(if is_evicted { Merged::Older } else { Merged::Newer })
+    }
+
+    fn refuse(&mut self, stored: &mut Stored<W>, newer: &Change) {
+        self.has_refused_replicas = true;
+        let key = newer.content.key();
+        if stored.entries.find(newer.place, key).is_some_and(|held| !held.is_deleted()) {
+            stored.entries.remove_by_number(stored.group(newer.place).into(), stored.entries.key_number(key));
+        }
+    }
+
+    /// The tombstone lies just above the value, so that a write which is still on its way wins.
+    fn evict_on_arrival(&mut self, now: Instant, stored: &mut Stored<W>, value: &Change) {
+        let tombstone = Change {
+            content: KeyValue::new(value.content.key(), b""),
+            version: stored.version_after(now, value.place, value.version),
+            expires: Some(deletion_ends(now)),
+            writes: 0,
+            is_deleted: true,
+            ..*value
+        };
+        stored.take(tombstone, None);
+        stored.evictions.count += 1;
+        self.checks.add(now, stored.group(value.place));
     }
 
     fn note_merged(
@@ -191,7 +231,7 @@ impl<W> Moving<W> {
         stored: &mut Stored<W>,
         item: &Item<'_>,
         base: Base,
-        from: Option<PeerId>,
+        source: Source,
     ) -> Result<Merged, Full> {
         stored.hear_version(now, item.version);
         let key_hash = item.key_hash();
@@ -203,7 +243,8 @@ impl<W> Moving<W> {
             Ordering::Greater => return Ok(Merged::Older),
             Ordering::Equal => Merged::Same,
             Ordering::Less => {
-                let fits = collection::growth(edits).0 == 0
+                let fits = source.is_admitted
+                    || collection::growth(edits).0 == 0
                     || stored.entries.fits(Room::for_bytes(edits.len()), Level::WholeReserve);
                 if held.base() != Some(base) || !fits {
                     return Err(Full);
@@ -214,7 +255,7 @@ impl<W> Moving<W> {
             }
         };
         let confirmed = VersionRef { group: stored.group(key_hash), key: stored.entries.key_number(key), version };
-        if let Some(from) = from {
+        if let Some(from) = source.holder {
             self.note_confirmed(now, stored, confirmed, from);
         }
         Ok(merged)

@@ -187,15 +187,19 @@ pub(crate) struct RequestOptions {
     pub(crate) apart_since: Option<u64>,
     /// Since 0.1.5: the digest of the ring by which a former owner sends its open writes to the new holders.
     pub(crate) ring: Option<u128>,
+    /// Since 0.1.7: whether a full holder may refuse these copies. It has to take all others of their owner.
+    pub(crate) may_refuse: bool,
 }
 
 /// Leaves out the absent fields at the end.
 impl Serialize for RequestOptions {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        match *self {
-            Self { takes_other_ring, apart_since: None, ring: None } => takes_other_ring.serialize(serializer),
-            Self { takes_other_ring, apart_since, ring: None } => (takes_other_ring, apart_since).serialize(serializer),
-            Self { takes_other_ring, apart_since, ring } => (takes_other_ring, apart_since, ring).serialize(serializer),
+        let Self { takes_other_ring, apart_since, ring, may_refuse } = *self;
+        match (apart_since, ring, may_refuse) {
+            (None, None, false) => takes_other_ring.serialize(serializer),
+            (_, None, false) => (takes_other_ring, apart_since).serialize(serializer),
+            (_, _, false) => (takes_other_ring, apart_since, ring).serialize(serializer),
+            (_, _, true) => (takes_other_ring, apart_since, ring, may_refuse).serialize(serializer),
         }
     }
 }
@@ -204,8 +208,9 @@ pub(crate) fn decode_request(bytes: &[u8]) -> Result<(Request<'_>, RequestOption
     let (request, rest) = codec::decode_long_prefix(bytes)?;
     let (takes_other_ring, rest) = codec::decode_long_prefix(rest).unwrap_or_default();
     let (apart_since, rest) = codec::decode_long_prefix(rest).unwrap_or_default();
-    let ring = codec::decode_long(rest).unwrap_or_default();
-    Ok((request, RequestOptions { takes_other_ring, apart_since, ring }))
+    let (ring, rest) = codec::decode_long_prefix(rest).unwrap_or_default();
+    let (may_refuse, _) = codec::decode_long_prefix(rest).unwrap_or_default();
+    Ok((request, RequestOptions { takes_other_ring, apart_since, ring, may_refuse }))
 }
 
 /// What a store under epochs answers to one without. That one tries again, and passes its barrier alone.
@@ -234,6 +239,10 @@ pub(crate) struct Appended {
     /// Since 0.1.6. Only [`Appended::encode_for_copies`] writes it.
     #[serde(skip)]
     pub(crate) vacancy: Vacancy,
+    /// Since 0.1.7: how many values a node that stops may drop although they lack replicas. Only
+    /// [`Appended::encode_for_offers`] writes it.
+    #[serde(skip)]
+    pub(crate) unreplicated: u64,
 }
 
 impl Appended {
@@ -244,6 +253,14 @@ impl Appended {
         }
         if vacancy != Vacancy::Ample {
             codec::encode(&(Separation::default(), vacancy), response);
+        }
+    }
+
+    /// The same for a [`Response::Offered`].
+    pub(crate) fn encode_for_offers(unreplicated: u64, response: &mut Vec<u8>) {
+        if unreplicated > 0 {
+            Self::encode_for_copies(Vec::new(), Vacancy::Exhausted, response);
+            codec::encode(&unreplicated, response);
         }
     }
 }
@@ -271,9 +288,19 @@ pub(crate) fn decode_with_appended(bytes: &[u8]) -> Result<(Response<'_>, Append
     let (has_other_ring, rest) = codec::decode_long_prefix(rest).unwrap_or_default();
     let (is_established, rest) = codec::decode_long_prefix(rest).unwrap_or_default();
     let (separation, rest) = codec::decode_long_prefix(rest).unwrap_or_default();
-    let (vacancy, _) = codec::decode_long_prefix(rest).unwrap_or_default();
-    let appended =
-        Appended { missing, history, outages, conflicts, has_other_ring, is_established, separation, vacancy };
+    let (vacancy, rest) = codec::decode_long_prefix(rest).unwrap_or_default();
+    let (unreplicated, _) = codec::decode_long_prefix(rest).unwrap_or_default();
+    let appended = Appended {
+        missing,
+        history,
+        outages,
+        conflicts,
+        has_other_ring,
+        is_established,
+        separation,
+        vacancy,
+        unreplicated,
+    };
     Ok((response, appended))
 }
 

@@ -7,10 +7,11 @@ use swimring_membership::{Instance, Instant, NodeId};
 use swimring_ring::KeyHash;
 
 use super::Moving;
-use super::message::{Request, Response, Verdict};
+use super::copies::Replication;
+use super::message::{Appended, Request, Response, Verdict};
 use super::peer::Kind;
 use super::requests::Sent;
-use super::siblings::Family;
+use super::siblings::{Cause, Family};
 use crate::replica::stored::encoding::encode;
 use crate::replica::stored::{Access, Stored, VersionRef};
 use crate::replica::transfer::{Manifest, PREFILL_BYTES_MIN};
@@ -180,6 +181,7 @@ impl<W> Moving<W> {
         let peer = self.sender(from, time).filter(|sender| sender.counts).map(|sender| sender.peer);
         stored.clock.hear(now, time);
         let mut verdicts = Vec::with_capacity(entries.len());
+        let mut unreplicated = 0;
         let mut last_group = None;
         // The numbers of the keys in that group, by key hash and version.
         let mut held: OrderedMap<(KeyHash, u64), u64> = OrderedMap::new();
@@ -214,7 +216,7 @@ impl<W> Moving<W> {
             };
             let Some(entry) = stored.entries.get_by_number(group.into(), key) else { continue };
             let holders = self.holders(key_hash, entry.copies());
-            let is_copied = holders.iter().all(|node| self.peers.get(node).is_some_and(|peer| entry.is_at(peer.id)));
+            let replication = self.replication_for(from.node, entry);
             // The answer to a copy that is on its way would say that the process has the entry, after it was told to drop it.
             // The copy of a sibling would arrive alone.
             let is_sent = in_flight.contains(&Family::of(entry));
@@ -223,7 +225,8 @@ impl<W> Moving<W> {
             if holders.contains(&from.node) {
                 verdicts.push(Verdict::Keep);
                 self.note_confirmed(now, stored, VersionRef { group, key, version: *version }, peer);
-            } else if is_copied && !is_sent && !awaits_disk {
+            } else if replication != Replication::Pending && !is_sent && !awaits_disk {
+                unreplicated += u64::from(replication == Replication::GivenUp && !entry.is_deleted());
                 verdicts.push(Verdict::Drop);
                 if let Some(entry) = stored.entries.by_number(group.into(), key) {
                     entry.forget_at(peer);
@@ -234,7 +237,9 @@ impl<W> Moving<W> {
                 self.checks.add(now, group);
             }
         }
-        encode(&Response::Offered { time: stored.time(now), verdicts })
+        let mut response = encode(&Response::Offered { time: stored.time(now), verdicts });
+        Appended::encode_for_offers(unreplicated, &mut response);
+        response
     }
 
     pub(super) fn note_verdicts(&mut self, now: Instant, stored: &mut Stored<W>, sent: &Sent, verdicts: &[Verdict]) {
@@ -250,8 +255,13 @@ impl<W> Moving<W> {
                 _ if offered.version == 0 => self.checks.add(now + LATER, offered.group),
                 Verdict::Later => self.checks.add(now + LATER, offered.group),
                 // The owner has had this version, and has replaced it.
-                Verdict::Want if self.peers[&sent.to].unneeded.get(&offered.key) == Some(&offered.version) => {
-                    unneeded.push(*offered);
+                Verdict::Want
+                    if self.peers[&sent.to]
+                        .unneeded
+                        .get(&offered.key)
+                        .is_some_and(|kept| kept.version == offered.version) =>
+                {
+                    unneeded.push((*offered, Cause::Outdated));
                 }
                 Verdict::Want => {
                     let entry = stored.entries.by_number(offered.group.into(), offered.key);
@@ -273,7 +283,7 @@ impl<W> Moving<W> {
                     });
                     if *verdict == Verdict::Drop {
                         self.note_replicated(*offered);
-                        unneeded.push(*offered);
+                        unneeded.push((*offered, Cause::Replicated));
                     } else if kept.is_some_and(|(key_hash, copies)| !self.is_holder(key_hash, copies)) {
                         // The owner does not know the latest ring yet.
                         self.checks.add(now + LATER, offered.group);
@@ -282,7 +292,7 @@ impl<W> Moving<W> {
                 }
             }
         }
-        for group in self.drop_together(stored, sent.to, unneeded) {
+        for group in self.drop_together(now, stored, sent.to, unneeded) {
             self.checks.add(now + LATER, group);
         }
     }

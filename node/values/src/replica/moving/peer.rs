@@ -14,6 +14,7 @@ use super::group_set::GroupSet;
 use super::hold_off::HoldOff;
 use super::lookup_table::LookupTable;
 use super::message::{self, Cursor};
+use super::siblings::Unneeded;
 use super::vacancy::Shortage;
 use crate::replica::outages::silent_seeds::Seeds;
 use crate::replica::stored::encoding::bytes_of;
@@ -123,6 +124,8 @@ pub(super) struct Peer {
     pub(super) process: Instance,
     /// Whether it is joining, and will own keys soon.
     pub(super) joins: bool,
+    /// Whether it shuts down.
+    pub(super) stops: bool,
     /// What it said before this HLC time does not count any more: since then, it may have dropped what it had.
     pub(super) counts_since: u64,
     /// Which earlier values of its node it has, by its answer to the barrier. `None`: it saves nothing.
@@ -133,6 +136,7 @@ pub(super) struct Peer {
     pub(super) takes_edits: bool,
     pub(super) takes_patches: bool,
     pub(super) has_transfers: bool,
+    pub(super) shares_room: bool,
     /// Whether it has said that it has saved values from before this store began.
     pub(super) has_earlier_values: bool,
     pub(super) seniority: Seniority,
@@ -150,7 +154,7 @@ pub(super) struct Peer {
     /// The groups with entries that it has asked for after an offer, and may not have yet.
     pub(super) wanted: OrderedSet<u16>,
     /// The versions that it no longer needs here, and that stay only for their siblings, by key. Forgetting one costs a message.
-    pub(super) unneeded: BTreeMap<u64, u64>,
+    pub(super) unneeded: BTreeMap<u64, Unneeded>,
     /// How far it is with the barrier, and whether to ask it again.
     pub(super) stage: Stage,
     pub(super) is_to_be_asked: bool,
@@ -177,12 +181,14 @@ impl Peer {
             id,
             process,
             joins,
+            stops: false,
             counts_since,
             coverage: Some(Coverage::ALL),
             is_able: true,
             takes_edits: false,
             takes_patches: false,
             has_transfers: false,
+            shares_room: false,
             has_earlier_values: false,
             seniority: Seniority::Unknown,
             claims: PeerClaims::default(),

@@ -35,6 +35,8 @@ impl Peers {
             peer.takes_edits = other.has_collections;
             peer.takes_patches = other.has_patches;
             peer.has_transfers = other.has_transfers;
+            peer.shares_room = other.shares_room;
+            peer.stops = other.stops;
         }
         returned
     }

@@ -27,6 +27,17 @@ impl<W> Moving<W> {
         Progress { checking: own.checking + usize::from(!self.barrier.is_passed() && !stored.past.has_files), ..own }
     }
 
+    /// Whether the changes up to this version are at their holders, no entry belongs elsewhere, and no member is missing.
+    pub(crate) fn has_delivered(&self, stored: &Stored<W>, version: u64) -> bool {
+        let has_all_members = self.outages.missing().nodes().all(|node| self.peers.contains(&node));
+        let is_queued = self.peers.values().any(|peer| peer.changes.has_up_to(version));
+        let is_in_flight = self.requests.in_flight().flat_map(|sent| &sent.entries).any(|sent| sent.version <= version);
+        let Progress { claiming, repairing, offering, checking, .. } = self.own_progress();
+        let is_at_rest =
+            claiming + repairing + offering + checking == 0 && self.barrier.is_passed() && !stored.past.has_files;
+        is_at_rest && has_all_members && !self.outages.gaps().has_losses() && !is_queued && !is_in_flight
+    }
+
     /// Like [`progress`](Self::progress), without the wait for other stores.
     pub(super) fn own_progress(&self) -> Progress {
         let sum = |count: fn(&Peer) -> usize| self.peers.values().map(count).sum::<usize>();

@@ -326,7 +326,11 @@ impl<W> Moving<W> {
             self.outages.hear_apart(peer.process, since);
         }
         let counts = time >= peer.counts_since && !appended.has_other_ring;
-        let source = Source { holder: counts.then_some(sent.peer), apart_since: self.outages.apart_since(sent.to) };
+        let source = Source {
+            holder: counts.then_some(sent.peer),
+            apart_since: self.outages.apart_since(sent.to),
+            is_admitted: false,
+        };
         stored.clock.hear(now, time);
         self.first_deadlines.on_response(now, stored, time, now.since(sent.at));
         match response {
@@ -353,7 +357,7 @@ impl<W> Moving<W> {
             }
             Response::Copied { refused, outdated, .. } => {
                 self.note_reported_conflicts(now, stored, &sent, &appended.conflicts);
-                self.note_vacancy(now, &sent, appended.vacancy);
+                self.note_vacancy(now, stored.time(now), &sent, appended.vacancy);
                 if counts {
                     self.note_copied(now, stored, &sent, &refused, &outdated);
                     if appended.vacancy == Vacancy::Exhausted {
@@ -363,7 +367,10 @@ impl<W> Moving<W> {
                     self.send_again(now, sent);
                 }
             }
-            Response::Offered { verdicts, .. } if counts => self.note_verdicts(now, stored, &sent, &verdicts),
+            Response::Offered { verdicts, .. } if counts => {
+                self.unreplicated += appended.unreplicated;
+                self.note_verdicts(now, stored, &sent, &verdicts);
+            }
             Response::Offered { .. } => self.send_again(now, sent),
             Response::OtherRing => {}
         }
@@ -435,12 +442,12 @@ impl<W> Moving<W> {
                 self.handle_claim(now, stored, from, ring, &groups, options)
             }
             Request::Copy { time, items } => {
-                let copies = Copies { time, items: &items, contents, bases: &[], ring: options.ring };
+                let copies = Copies { time, items: &items, contents, bases: &[], options };
                 self.handle_copies(now, stored, from, copies)
             }
             Request::Offer { time, entries } => self.handle_offers(now, stored, from, time, &entries),
             Request::Edits { time, items, bases } => {
-                let copies = Copies { time, items: &items, contents, bases: &bases, ring: options.ring };
+                let copies = Copies { time, items: &items, contents, bases: &bases, options };
                 self.handle_copies(now, stored, from, copies)
             }
             Request::Compare { time, manifests } => self.handle_comparison(now, stored, from, time, manifests),

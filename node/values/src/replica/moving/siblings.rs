@@ -3,8 +3,10 @@
 //! A transaction can span any siblings. If owner and holders are lost, the next owner serves whatever other nodes have.
 //! So these get and drop all siblings at once.
 
-use swimring_membership::NodeId;
+use std::time::Duration;
+
 use swimring_membership::ordered::{OrderedMap, OrderedSet};
+use swimring_membership::{Instant, NodeId};
 use swimring_ring::KeyHash;
 
 use super::peer::Kind;
@@ -15,6 +17,24 @@ use crate::replica::stored::{Access, Stored, VersionRef};
 
 /// Most bytes of siblings that accompany the changes of one group. Callers wait for them, and spare copies are made under overload.
 const BYTES_MAX: usize = MESSAGE_BYTES;
+
+/// An outdated version waits no longer for its siblings. It must not outlive the tombstone of its key, or it would come back.
+const OUTDATED_KEPT_FOR: Duration = Duration::from_secs(2);
+
+/// Why an owner does not need a version here.
+#[derive(Copy, Clone, PartialEq, Eq)]
+pub(super) enum Cause {
+    Replicated,
+    Outdated,
+}
+
+/// A version that stays only for its siblings.
+#[derive(Copy, Clone, Debug)]
+pub(super) struct Unneeded {
+    pub(super) version: u64,
+    /// `None` unless it is outdated.
+    kept_until: Option<Instant>,
+}
 
 /// What siblings have in common.
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -76,25 +96,29 @@ impl<W> Moving<W> {
     /// Drops versions that their owner does not need here, unless a sibling has to stay. Returns the groups in which some are kept.
     pub(super) fn drop_together(
         &mut self,
+        now: Instant,
         stored: &mut Stored<W>,
         owner: NodeId,
-        mut unneeded: Vec<VersionRef>,
+        mut unneeded: Vec<(VersionRef, Cause)>,
     ) -> Vec<u16> {
-        unneeded.sort_by_key(|version| version.group);
+        unneeded.sort_by_key(|(version, _)| version.group);
         let peer = self.peers.get_mut(&owner).expect("answers of former peers are dropped");
         let mut kept = Vec::new();
-        for versions in unneeded.chunk_by(|one, next| one.group == next.group) {
-            let group = versions[0].group;
-            let held = |version: &VersionRef| {
+        for versions in unneeded.chunk_by(|(one, _), (next, _)| one.group == next.group) {
+            let group = versions[0].0.group;
+            let held = |(version, cause): &(VersionRef, Cause)| {
                 let entry = stored.entries.get_by_number(group.into(), version.key)?;
                 let may_go = entry.version() == version.version && stored.access(entry.place()) == Access::Elsewhere;
-                may_go.then(|| (*version, Family::of(entry)))
+                may_go.then(|| (*version, *cause, Family::of(entry)))
             };
-            let held: Vec<(VersionRef, Family)> = versions.iter().filter_map(held).collect();
-            let staying = count_staying(stored.entries.group(group.into()), held.iter().map(|(_, family)| *family));
-            for (version, family) in held {
-                if staying[&family] > 0 {
-                    peer.unneeded.insert(version.key, version.version);
+            let held: Vec<(VersionRef, Cause, Family)> = versions.iter().filter_map(held).collect();
+            let staying = count_staying(stored.entries.group(group.into()), held.iter().map(|(.., family)| *family));
+            for (version, cause, family) in held {
+                let known = peer.unneeded.get(&version.key).filter(|known| known.version == version.version);
+                let if_outdated = (cause == Cause::Outdated).then_some(now + OUTDATED_KEPT_FOR);
+                let kept_until = known.and_then(|known| known.kept_until).or(if_outdated);
+                if staying[&family] > 0 && kept_until.is_none_or(|until| now < until) {
+                    peer.unneeded.insert(version.key, Unneeded { version: version.version, kept_until });
                     kept.push(group);
                 } else {
                     peer.unneeded.remove(&version.key);

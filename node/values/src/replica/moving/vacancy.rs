@@ -1,11 +1,12 @@
 //! How much room the holders of copies have, and what an owner does when they have none.
 //!
-//! A holder says so in its answers to copies. The owner then stops growing those values. If a takeover has filled the holder all
-//! the same, the owner serves them without the copies, and offers these again now and then.
+//! A holder says so in its answers to copies. The owner then admits no write that grows there, unless it evicts as much. If a
+//! takeover has filled the holder all the same, the owner serves the values without the copies, and offers these again now and then.
 
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
 use swimring_membership::{Backoff, Instant, NodeId};
 use swimring_ring::KeyHash;
 
@@ -17,10 +18,13 @@ use super::requests::Sent;
 use crate::replica::stored::Stored;
 use crate::replica::stored::budget::Level;
 use crate::replica::stored::encoding::encode;
-use crate::replica::stored::entries::{Entries, Room};
+use crate::replica::stored::entries::{COPIES_MAX, Entries, Room};
+use crate::replica::stored::versions::written_at;
 
 /// How often an owner asks a holder without room whether that has changed.
 const PROBED_EVERY: Duration = Duration::from_millis(250);
+/// The versions of the writes of one step exceed its HLC time by less.
+const STEP_LASTS_NS: u64 = 1_000_000;
 /// The pauses between repairs that a holder refuses.
 const REPAIR_BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(5));
 
@@ -31,7 +35,7 @@ pub(crate) enum Vacancy {
     Ample,
     /// What is left is for the writes in flight, and for takeovers.
     Scarce,
-    /// A copy in the request has not fitted.
+    /// A copy in the request has not fitted, and the holder has nothing that may be evicted.
     Exhausted,
 }
 
@@ -51,31 +55,52 @@ pub(super) struct Shortage {
     /// `None`: the peer has room.
     probe_at: Option<Instant>,
     pub(super) repairs: HoldOff,
+    /// Whether it has refused replicas since it last had room.
+    lacks_replicas: bool,
+    /// The HLC time up to which this node has admitted writes that grow there.
+    admitted_until: u64,
 }
 
 impl Shortage {
     fn exists(&self) -> bool {
         self.probe_at.is_some()
     }
+
+    pub(super) fn lacks_replicas(&self) -> bool {
+        self.lacks_replicas
+    }
+
+    /// A write that needs no room at its owner may still be a whole new value for a holder that lacks replicas.
+    pub(super) fn may_refuse(&self, version: u64) -> bool {
+        self.lacks_replicas && written_at(version) > self.admitted_until
+    }
 }
 
 impl<W> Moving<W> {
-    /// Whether enough nodes have room for the copies of a further value.
-    pub(crate) fn may_grow(&self, key_hash: KeyHash, copies: u8) -> bool {
-        let has_room = |node: &NodeId| self.peers.get(node).is_none_or(|peer| !peer.shortage.exists());
-        let holders = self.holders(key_hash, copies);
-        holders.iter().all(has_room)
-            || self.holders_and_spares(key_hash, copies).into_iter().filter(has_room).count() >= holders.len()
+    pub(crate) fn full_holders(&self, key_hash: KeyHash, copies: u8) -> SmallVec<[NodeId; COPIES_MAX]> {
+        let mut holders = self.holders(key_hash, copies);
+        holders.retain(|node| self.peers.get(node).is_some_and(|peer| peer.shortage.exists()));
+        holders
     }
 
-    pub(super) fn note_vacancy(&mut self, now: Instant, sent: &Sent, vacancy: Vacancy) {
+    /// This node has evicted values for a full holder, for the writes at this HLC time.
+    pub(crate) fn note_room_made(&mut self, holder: NodeId, time: u64) {
+        if let Some(peer) = self.peers.get_mut(&holder) {
+            peer.shortage.admitted_until = time + STEP_LASTS_NS;
+        }
+    }
+
+    pub(super) fn note_vacancy(&mut self, now: Instant, time: u64, sent: &Sent, vacancy: Vacancy) {
         let Some(peer) = self.peers.get_mut(&sent.to) else { return };
         if vacancy == Vacancy::Ample {
             peer.shortage.probe_at = None;
+            peer.shortage.lacks_replicas = false;
         } else if !peer.shortage.exists() {
+            peer.shortage.admitted_until = time + STEP_LASTS_NS;
             peer.shortage.probe_at = Some(now + PROBED_EVERY);
             self.requests.note_ready_at(now + PROBED_EVERY, sent.to);
         }
+        peer.shortage.lacks_replicas |= vacancy == Vacancy::Exhausted;
         match (sent.kind, vacancy) {
             (Kind::Repair, Vacancy::Exhausted) => {
                 let again_at = peer.shortage.repairs.fail(now, REPAIR_BACKOFF);

@@ -55,6 +55,10 @@ impl Missing {
         self.0.retain(|_, (_, until)| *until > now);
     }
 
+    pub(crate) fn nodes(&self) -> impl Iterator<Item = NodeId> {
+        self.0.keys().copied()
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

@@ -122,6 +122,11 @@ impl Budget {
         by_resident.min(self.counted_max(level)).saturating_sub(self.other_bytes)
     }
 
+    /// Like the [`limit`](Self::limit) of clients, whatever the resident memory is.
+    pub(crate) fn counted_limit(self) -> usize {
+        self.counted_max(Level::Clients).saturating_sub(self.other_bytes)
+    }
+
     /// At 1, clients can add nothing.
     pub(crate) fn fill(self, entry_bytes: usize) -> f64 {
         let counted = entry_bytes + self.other_bytes;

@@ -21,7 +21,7 @@ use self::content::Content;
 pub use self::content::KeyValue;
 pub use self::eviction::Eviction;
 use self::eviction::Uses;
-pub(crate) use self::eviction::{EVICTED_FOR, EVICTED_IN_CROWD_FOR, Evictions, Victim, is_never_evicted};
+pub(crate) use self::eviction::{DrawCursor, EVICTED_FOR, EVICTED_IN_CROWD_FOR, Evictions, Victim, is_evictable};
 pub(crate) use self::expiry::SectionId;
 pub(crate) use self::followers::{Base, Lacked};
 use self::group::Group;

@@ -66,7 +66,7 @@ impl WriteId {
     }
 }
 
-pub(super) fn is_receipt(entry: &Entry) -> bool {
+pub(crate) fn is_receipt(entry: &Entry) -> bool {
     entry.is_deleted() && !entry.content().value().is_empty()
 }
 

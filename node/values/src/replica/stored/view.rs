@@ -52,6 +52,7 @@ pub(crate) struct PresentMember {
     pub(crate) has_transfers: bool,
     pub(crate) has_queues: bool,
     pub(crate) has_patches: bool,
+    pub(crate) shares_room: bool,
 }
 
 #[derive(Debug)]
@@ -107,6 +108,7 @@ impl PresentMember {
             has_transfers: shares(Formats::TRANSFERS),
             has_queues: shares(Formats::QUEUES),
             has_patches: shares(Formats::PATCHES),
+            shares_room: shares(Formats::SHARED_ROOM),
         }
     }
 }
@@ -167,6 +169,10 @@ impl ClusterView {
 
     pub(crate) fn has_patches(&self) -> bool {
         self.present().all(|member| member.has_patches)
+    }
+
+    pub(crate) fn shares_room(&self) -> bool {
+        self.present().all(|member| member.shares_room)
     }
 
     pub(crate) fn takes_patches(&self, process: Instance) -> bool {

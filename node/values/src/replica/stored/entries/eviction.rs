@@ -4,6 +4,8 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use swimring_membership::Instant;
+
 use super::group::Group;
 use super::sections::Section;
 use super::{Entries, Entry, NEVER};
@@ -14,6 +16,8 @@ const SAMPLE: usize = 32;
 const LOOKED_AT_MAX: usize = 4_096;
 /// A prime above any number of sections, so that steps of this length reach each of them once.
 const STRIDE: u64 = 2_654_435_761;
+/// How many entries lie between two draws, and how many are drawn at most to find a value that may be evicted.
+const DRAW_STEP: usize = 7;
 
 /// What a full store does with a new value.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Default)]
@@ -45,6 +49,16 @@ impl Eviction {
     }
 }
 
+/// Whether a policy may evict a value with this key. `expires`: whether the value does.
+pub(crate) fn is_evictable(policy: Eviction, key: &[u8], expires: bool) -> bool {
+    let is_covered = match policy {
+        Eviction::None => false,
+        Eviction::AllKeysLru => true,
+        Eviction::VolatileLru | Eviction::VolatileTtl => expires,
+    };
+    is_covered && !is_never_evicted(key)
+}
+
 /// Counts the uses of entries. Only the holder of the store's lock does, so nothing is lost without an atomic addition.
 #[derive(Debug, Default)]
 pub(super) struct Uses(AtomicU64);
@@ -59,7 +73,7 @@ impl Uses {
 }
 
 /// The unsharded databases are for queues, whose keys depend on each other.
-pub(crate) fn is_never_evicted(key: &[u8]) -> bool {
+fn is_never_evicted(key: &[u8]) -> bool {
     matches!(key, [KEYS_WITH_KINDS, database, ..] if *database >= FIRST_UNSHARDED_DATABASE)
 }
 
@@ -123,6 +137,30 @@ impl Entries {
     }
 }
 
+/// A position among all entries.
+#[derive(Copy, Clone, Debug, Default)]
+pub(crate) struct DrawCursor {
+    group: usize,
+    position: usize,
+}
+
+impl Entries {
+    /// A value that the policy may evict. Over many draws, each has the same chance, whoever owns it and however it is used.
+    pub(crate) fn draw(&self, policy: Eviction, cursor: &mut DrawCursor) -> Option<&Entry> {
+        let step = DRAW_STEP.min(self.len());
+        let mut next = || {
+            cursor.position += step;
+            while let Some(rest) = cursor.position.checked_sub(self.groups[cursor.group].entries.len()) {
+                *cursor = DrawCursor { group: (cursor.group + 1) % self.groups.len(), position: rest };
+            }
+            &self.groups[cursor.group].entries[cursor.position]
+        };
+        let may_go =
+            |entry: &&Entry| !entry.is_deleted && is_evictable(policy, entry.content.key(), entry.expires != NEVER);
+        (0..step).map(|_| next()).find(may_go)
+    }
+}
+
 /// The entries of a group among which a policy chooses. Neighbours have about the same age, so the sections are shuffled.
 fn sample(group: &Group, policy: Eviction, seed: u32) -> impl Iterator<Item = &Entry> {
     let count = group.sections().len() as u64;
@@ -145,5 +183,6 @@ pub(crate) struct Evictions {
     /// The group that was looked at last.
     pub(crate) cursor: usize,
     pub(crate) count: u64,
-    pub(crate) refused: u64,
+    /// When a search for a value to evict has last found none, unless a later one has.
+    pub(crate) exhausted_at: Option<Instant>,
 }

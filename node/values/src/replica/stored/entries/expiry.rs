@@ -3,6 +3,7 @@
 use swimring_membership::Instant;
 
 use super::{Entries, Entry, NEVER, TOMBSTONE_LIFETIME};
+use crate::replica::stored::receipts::is_receipt;
 use crate::replica::stored::versions::written_at;
 
 /// A section of a large group, or all of an ordinary one.
@@ -11,6 +12,14 @@ pub(crate) struct SectionId {
     group: usize,
     number: usize,
 }
+
+impl SectionId {
+    /// Where [`Entries::release_tombstones`] begins.
+    pub(crate) const START: Self = Self { group: 0, number: usize::MAX };
+}
+
+/// So many entries take well under a millisecond.
+const RELEASED_AT_ONCE: usize = 4_096;
 
 /// What a sweep does with an expired entry.
 enum Fate {
@@ -27,25 +36,53 @@ impl Entries {
     /// If `keeps` says so, an expired value leaves a tombstone, and an expired tombstone stays for another while.
     pub fn sweep_next(&mut self, now: Instant, mut keeps: impl FnMut(&Entry) -> bool) -> bool {
         let Some(section) = self.overdue_section(now) else { return false };
-        self.sweep(now, section, |entry| if keeps(entry) { Fate::Tombstone } else { Fate::Dropped });
+        self.sweep(now, section, |entry| {
+            (entry.expires <= now).then(|| if keeps(entry) { Fate::Tombstone } else { Fate::Dropped })
+        });
         true
     }
 
     /// Removes the expired tombstones of a section. Its expired values stay, and no longer make its group overdue.
     pub(crate) fn sweep_tombstones(&mut self, now: Instant, section: SectionId) {
         if self.is_overdue(now, section.group) || self.groups[section.group].large.is_some() {
-            self.sweep(now, section, |entry| if entry.is_deleted { Fate::Dropped } else { Fate::Lapsed });
+            self.sweep(now, section, |entry| {
+                (entry.expires <= now).then_some(if entry.is_deleted { Fate::Dropped } else { Fate::Lapsed })
+            });
         }
     }
 
-    fn sweep(&mut self, now: Instant, section: SectionId, mut fate: impl FnMut(&Entry) -> Fate) {
+    /// Drops the tombstones of some sections that were written up to an HLC time, however long they would have lasted.
+    /// Receipts stay. Returns where to continue.
+    pub(crate) fn release_tombstones(&mut self, now: Instant, from: SectionId, until: u64) -> Option<SectionId> {
+        let is_released = |entry: &Entry| entry.is_deleted && !is_receipt(entry) && written_at(entry.version) <= until;
+        let SectionId { mut group, mut number } = from;
+        let mut looked_at = 0;
+        while looked_at < RELEASED_AT_ONCE {
+            // Backwards, because a removal fills its position from the end.
+            let Some(before) = number.min(self.groups.get(group)?.sections().len()).checked_sub(1) else {
+                group += 1;
+                number = usize::MAX;
+                continue;
+            };
+            number = before;
+            let section = SectionId { group, number };
+            looked_at += self.section(section).len();
+            if self.section(section).iter().any(is_released) {
+                self.sweep(now, section, |entry| is_released(entry).then_some(Fate::Dropped));
+            }
+        }
+        Some(SectionId { group, number })
+    }
+
+    /// `fate`: `None` for an entry that stays as it is.
+    fn sweep(&mut self, now: Instant, section: SectionId, mut fate: impl FnMut(&Entry) -> Option<Fate>) {
         let SectionId { group, number } = section;
         let due = self.groups[group].next_expiry;
         self.groups[group].begin_sweep(number);
         // Backwards, because a removal fills its position from the end.
         for at in self.groups[group].positions(number).rev() {
             let entry = &self.groups[group].entries[at];
-            match (entry.expires <= now).then(|| fate(entry)) {
+            match fate(entry) {
                 None => self.groups[group].note_expiry(at),
                 Some(Fate::Dropped) => self.drop_expired(group, at),
                 Some(Fate::Tombstone) => self.keep_as_tombstone(now, group, at),

@@ -1,12 +1,15 @@
 //! What all entries add up to, and whether more of them fit.
 
+use std::ops::{Add, AddAssign};
+
 use super::census::Census;
 use super::snapshots::Snapshots;
 use super::{Entries, Entry, KeyValue, NEVER};
 use crate::replica::stored::budget::{ENTRY_BYTES, Level};
+use crate::replica::stored::receipts::is_receipt;
 
 /// How much room a write needs, or an eviction has freed.
-#[derive(Copy, Clone, Debug, Default)]
+#[derive(Copy, Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Room {
     pub(crate) entries: usize,
     pub(crate) bytes: usize,
@@ -26,6 +29,33 @@ impl Room {
     pub(crate) fn memory(self) -> usize {
         self.entries * ENTRY_BYTES + self.bytes
     }
+
+    /// What the removal of an entry frees.
+    pub(crate) fn of(entry: &Entry) -> Self {
+        Self { entries: 1, bytes: entry.bytes() }
+    }
+
+    pub(crate) fn covers(self, other: Self) -> bool {
+        self.entries >= other.entries && self.bytes >= other.bytes
+    }
+
+    pub(crate) fn without(self, other: Self) -> Self {
+        Self { entries: self.entries.saturating_sub(other.entries), bytes: self.bytes.saturating_sub(other.bytes) }
+    }
+}
+
+impl Add for Room {
+    type Output = Self;
+
+    fn add(self, other: Self) -> Self {
+        Self { entries: self.entries + other.entries, bytes: self.bytes + other.bytes }
+    }
+}
+
+impl AddAssign for Room {
+    fn add_assign(&mut self, other: Self) {
+        *self = *self + other;
+    }
 }
 
 /// The sums of the values, or of the tombstones.
@@ -43,6 +73,8 @@ pub(crate) struct Sums {
     pub(crate) values: Sum,
     /// Receipts are tombstones too.
     pub(crate) tombstones: Sum,
+    /// Of the tombstones that are no receipts.
+    deletion_memory: usize,
     /// The values that expire.
     pub(super) expiring: usize,
     /// Of the plain values and tombstones that were removed or replaced since the last [repacking](super::repacking).
@@ -60,6 +92,9 @@ impl Sums {
         sum.bytes = sum.bytes.wrapping_add_signed(by * entry.bytes() as isize);
         let memory = entry.memory();
         sum.memory = sum.memory.wrapping_add_signed(by * memory as isize);
+        if entry.is_deleted && !is_receipt(entry) {
+            self.deletion_memory = self.deletion_memory.wrapping_add_signed(by * memory as isize);
+        }
         if by < 0 && entry.collection().is_none() {
             self.freed_memory = self.freed_memory.saturating_add(memory);
         }
@@ -93,6 +128,21 @@ impl Entries {
 
     pub(crate) fn fits_budget(&self, room: Room, level: Level) -> bool {
         self.sums.memory() + room.memory() <= self.budget.limit(level)
+    }
+
+    /// Whether the store would still be beyond the level of clients if this much more came, and that much went. Only counted
+    /// memory matters, because an eviction does not lower the resident memory.
+    pub(crate) fn stays_beyond_limits(&self, coming: Room, going: Room) -> bool {
+        let values = self.sums.values;
+        values.count + coming.entries > self.limits.entries_max.saturating_add(going.entries)
+            || values.bytes + coming.bytes > self.limits.bytes_max.saturating_add(going.bytes)
+            || self.sums.memory() + coming.memory() > self.budget.counted_limit().saturating_add(going.memory())
+    }
+
+    /// Whether tombstones take more memory than is left for clients, and enough to pay for a look at all entries.
+    pub(crate) fn is_pressed_by_tombstones(&self) -> bool {
+        let memory = self.sums.deletion_memory;
+        memory > self.budget.room() / 64 && !self.fits_budget(Room::for_bytes(memory), Level::Clients)
     }
 
     /// Whether tombstones take more than one of so many parts of the budget.
