@@ -35,14 +35,6 @@ known_faults! {
     StartBeforeACutMakesTwoOwners,
     DriftingClockExpiresCalls,
     ReturningLeaverHidesALoss,
-    FullNodeTearsATransaction,
-    CacheAcknowledgesWithoutAReplica,
-    CacheReturnsAnOverwrittenValue,
-    FullCacheRefusesUnderAllWell,
-    FullClusterKeepsALeavingNode,
-    DeletedValueReturnsInAFullCluster,
-    LossInAFullClusterIsNotReported,
-    RefusedWriteTakesEffect,
 }
 
 impl Display for KnownFault {

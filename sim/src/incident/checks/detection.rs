@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use super::circumstances::{Circumstances, Phase};
-use super::full_stores;
 use crate::incident::anomalies::SNAPSHOT_DELAY;
 use crate::incident::history::{NodeState, Nodes, Operation, Period, Process, overlap};
 use crate::incident::script::ProcessAction;
@@ -97,10 +96,6 @@ impl Change {
         let since_before = self.period.start.saturating_sub(SNAPSHOT_DELAY)..self.period.end;
         let holders = run.holders_in(&since_before, key).into_iter().flatten().copied();
         let needed: Nodes = holders.chain([operation.node]).collect();
-        // The replica for a full holder goes to any other node.
-        if !run.settings.has_majority_rule && full_stores::has_full_holder(run, operation, &operation.time) {
-            return true;
-        }
         let is_faulty = |phase: &Phase, node: usize| {
             let (process, links) = &phase.nodes[node];
             *process != Process::Running || !links.without_gossip.is_disjoint(&needed)

@@ -6,7 +6,7 @@ use swimring::Eviction;
 
 use super::circumstances::{Circumstances, is_serving};
 use crate::incident::history::{Nodes, Operation, Period, Process, Snapshot};
-use crate::incident::script::{Kind, Verb};
+use crate::incident::script::Kind;
 use crate::incident::settings::lifetime;
 
 /// An owner may learn this late that a holder has room again.
@@ -55,32 +55,34 @@ pub(super) fn may_stay_unsettled(run: &Circumstances<'_>, last: &Snapshot) -> bo
     !run.settings.has_majority_rule && all_serve && has_full_node(run, &(last.at..last.at))
 }
 
-/// Whether a write may have lacked its replicas when a holder of its key was lost. The default mode acknowledges a write
-/// without them if it needs no further memory. And a cluster that has lost a member has no room to replace them.
+/// Whether a write may have lacked its replicas when a holder of its key was lost, because an earlier loss had left no room
+/// for them.
 pub(super) fn has_lost_only_holder(run: &Circumstances<'_>, key: usize, write: &Operation, until: Duration) -> bool {
-    let has_all_replicas = |now: &Snapshot| now.is_settled && now.nodes.iter().all(|node| !node.has_gap);
     let mut later = run.history.during(&(write.time.start..until)).iter().filter(|now| now.at > write.time.end);
     let copied_at = later.find(|now| has_all_replicas(now)).map_or(until, |now| now.at);
     let uncopied = write.time.start..copied_at;
-    let lost = lost_nodes(run, &uncopied);
     let has_partition = run.splits_in(&uncopied).next().is_some();
-    let has_lost_holder = has_partition || !lost.is_disjoint(&holders(run, key, &uncopied));
-    let is_second_loss = lost.len() + usize::from(has_partition) > 1;
-    let may_lack_replicas = may_need_no_memory(run, key, write) || is_second_loss;
-    !run.settings.has_majority_rule && has_lost_holder && may_lack_replicas && has_full_node(run, &uncopied)
+    let has_lost_holder = has_partition || !lost_nodes(run, &uncopied).is_disjoint(&holders(run, key, &uncopied));
+    has_lost_holder && has_lacked_room_before(run, &uncopied)
+}
+
+/// Whether a full cluster in the default mode has had two losses by the end of a period, without all replicas in between.
+pub(super) fn has_lacked_room_before(run: &Circumstances<'_>, period: &Period) -> bool {
+    let earlier = run.history.during(&(Duration::ZERO..period.start));
+    let since = earlier.iter().rfind(|now| has_all_replicas(now)).map_or(Duration::ZERO, |now| now.at);
+    let trouble = since..period.end;
+    let stopped: Nodes =
+        run.around(&trouble).iter().flat_map(|now| now.nodes_with(|node| node.process == Process::Leaving)).collect();
+    let losses = (&lost_nodes(run, &trouble) | &stopped).len() + run.splits_in(&trouble).count();
+    !run.settings.has_majority_rule && losses > 1 && has_full_node(run, period)
+}
+
+fn has_all_replicas(now: &Snapshot) -> bool {
+    now.is_settled && now.nodes.iter().all(|node| !node.has_gap)
 }
 
 /// The nodes that have crashed in a period, or were still down.
 fn lost_nodes(run: &Circumstances<'_>, period: &Period) -> Nodes {
     let down = run.around(period).iter().flat_map(|now| now.nodes_with(|node| node.process == Process::Crashed));
     down.chain(run.lost_in(period)).collect()
-}
-
-fn may_need_no_memory(run: &Circumstances<'_>, key: usize, write: &Operation) -> bool {
-    let is_number = matches!(run.history.keys[key].kind, Some(Kind::Counter | Kind::Stock));
-    let is_earlier =
-        |other: &Operation| other != write && other.may_have_written() && other.time.start <= write.time.end;
-    let replaces =
-        (write.verb != Verb::Update || is_number) && run.operations_of(key).any(|(_, other)| is_earlier(other));
-    write.verb == Verb::Delete || replaces
 }

@@ -2,15 +2,12 @@
 
 use std::time::Duration;
 
-use swimring::Eviction;
-
 use super::circumstances::{Circumstances, Phase};
-use super::full_stores;
 use super::loss_rules::Case;
 use crate::incident::findings::{Breach, Property, Subject};
 use crate::incident::history::{NodeState, Nodes, Operation, Outcome, Period, Process, Snapshot, Volume, overlap};
 use crate::incident::known_faults::KnownFault;
-use crate::incident::script::{Kind, Verb};
+use crate::incident::script::Kind;
 
 /// A majority's lease, and the time for which a partition that has moved can matter to it.
 const LEASE: Duration = Duration::from_secs(4);
@@ -18,10 +15,8 @@ const LEASE: Duration = Duration::from_secs(4);
 pub(super) fn recognise(run: &Circumstances<'_>, breach: &Breach) -> Option<KnownFault> {
     let inquiry = Inquiry { run, property: breach.property, at: breach.evidence.at, subject: breach.evidence.subject };
     let of_majority = || inquiry.of_late_volumes().or_else(|| inquiry.of_leases());
-    let of_default_mode = || inquiry.of_refused_replicas().or_else(|| inquiry.of_returning_leaver());
-    let of_mode = if run.settings.has_majority_rule { of_majority() } else { of_default_mode() };
-    let of_full_stores = || inquiry.of_torn_transaction().or_else(|| inquiry.of_silent_cache());
-    of_mode.or_else(of_full_stores).or_else(|| inquiry.of_drifted_deadline())
+    let of_mode = if run.settings.has_majority_rule { of_majority() } else { inquiry.of_returning_leaver() };
+    of_mode.or_else(|| inquiry.of_drifted_deadline())
 }
 
 struct Inquiry<'a> {
@@ -188,7 +183,7 @@ impl Inquiry<'_> {
             .history
             .steps
             .iter()
-            .filter(|step| step.text.starts_with("cordon") || step.text.starts_with("power-cut"));
+            .filter(|step| ["cordon", "leave", "power-cut"].iter().any(|verb| step.text.starts_with(verb)));
         let has_drained = drains.flat_map(|step| &step.periods).any(|period| just_before.contains(&period.start));
         let mut changes = self.run.phases.iter().skip(1).map(|phase| phase.period.start);
         has_drained || changes.any(|changed| just_before.contains(&changed))
@@ -245,65 +240,6 @@ impl Inquiry<'_> {
         let has_left_in_partition = has_leaver(run, &write.time) && run.splits_in(&write.time).next().is_some();
         let is_disk_lost = run.history.disk_losses.iter().any(|loss| (write.time.start..self.at).contains(&loss.at));
         (run.settings.saves && has_left_in_partition && is_disk_lost).then_some(KnownFault::ReturningLeaverHidesALoss)
-    }
-}
-
-/// Full stores.
-impl Inquiry<'_> {
-    fn of_torn_transaction(&self) -> Option<KnownFault> {
-        let write = self.operation().filter(|_| self.property == Property::Atomic)?;
-        let is_transfer = write.key.is_some_and(|key| self.run.history.keys[key].kind == Some(Kind::Transfer));
-        let is_torn =
-            is_transfer && !write.is_done() && full_stores::has_full_holder(self.run, write, &write.time_in_flight());
-        is_torn.then_some(KnownFault::FullNodeTearsATransaction)
-    }
-
-    /// `status` calls no store full that evicts.
-    fn of_silent_cache(&self) -> Option<KnownFault> {
-        let failed = self.operation().filter(|_| self.property == Property::StatusTells)?;
-        let is_cache_full = self.run.settings.eviction != Eviction::None && failed.outcome == Outcome::Full;
-        is_cache_full.then_some(KnownFault::FullCacheRefusesUnderAllWell)
-    }
-
-    fn of_refused_replicas(&self) -> Option<KnownFault> {
-        let run = self.run;
-        match self.property {
-            Property::ShutdownEnds | Property::Recovers => {
-                let is_kept = has_leaver(run, &self.moment()) && full_stores::has_full_node(run, &self.moment());
-                is_kept.then_some(KnownFault::FullClusterKeepsALeavingNode)
-            }
-            Property::RefusalIsFinal => self.may_be_refused_retry().then_some(KnownFault::RefusedWriteTakesEffect),
-            _ => self.of_missed_write(&self.case()?),
-        }
-    }
-
-    /// Whether a full store has refused a write of the key during a partition or a failover.
-    fn may_be_refused_retry(&self) -> bool {
-        let key = self.operation().and_then(|operation| operation.key);
-        let mut writes = key.into_iter().flat_map(|key| self.run.operations_of(key));
-        writes.any(|(_, write)| write.outcome == Outcome::Full && !self.run.is_settled(&write.time))
-    }
-
-    fn of_missed_write(&self, case: &Case<'_>) -> Option<KnownFault> {
-        let run = self.run;
-        let since_write = case.write.time.start..self.at;
-        if !full_stores::has_full_node(run, &since_write) {
-            return None;
-        }
-        let has_lost_node = has_leaver(run, &since_write)
-            || run.ends_in(&since_write).next().is_some()
-            || run.splits_in(&since_write).next().is_some();
-        match self.property {
-            Property::StatusTells => Some(KnownFault::LossInAFullClusterIsNotReported),
-            Property::NoOverwrittenValue => has_lost_node.then_some(KnownFault::CacheReturnsAnOverwrittenValue),
-            _ if case.write.verb == Verb::Delete && has_leaver(run, &since_write) => {
-                Some(KnownFault::DeletedValueReturnsInAFullCluster)
-            }
-            _ if run.settings.eviction != Eviction::None && has_lost_node => {
-                Some(KnownFault::CacheAcknowledgesWithoutAReplica)
-            }
-            _ => None,
-        }
     }
 }
 

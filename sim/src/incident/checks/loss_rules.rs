@@ -70,10 +70,10 @@ impl<'a> Case<'a> {
             .then_some(Rule::StoreFull)
     }
 
-    /// The replica for a full holder goes to another node. A side that has only that holder does not know what it lacks.
+    /// A side that has only a holder without room for the replica does not know what it lacks.
     fn is_replica_beyond_partition(&self) -> bool {
         let is_apart = !self.miss.is_loss && self.run.has_two_sides(&self.reader.time);
-        is_apart && full_stores::has_full_holder(self.run, self.write, &self.write.time)
+        is_apart && full_stores::has_lacked_room_before(self.run, &self.period)
     }
 
     /// Whether a key that may be evicted shows a value from before the write. An eviction leaves nothing of that.

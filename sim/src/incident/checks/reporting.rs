@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::circumstances::{Circumstances, Phase};
 use super::loss_rules::Case;
 use super::values::Judged;
-use super::{full_stores, limits, slow_disks};
+use super::{limits, slow_disks};
 use crate::incident::anomalies::{SNAPSHOT_DELAY, is_acknowledged_write};
 use crate::incident::findings::{Findings, Property, Rule, Subject};
 use crate::incident::history::{Nodes, Operation, Period, SetAside, Snapshot, Status, overlap};
@@ -104,7 +104,7 @@ impl Aftermath<'_> {
         let is_loss = |judged: &&Judged| {
             let is_now = self.shows_now(judged);
             let is_told = match judged.rule {
-                Some(Rule::HoldersLost | Rule::Gap) => true,
+                Some(Rule::HoldersLost | Rule::Gap | Rule::StoreFull) => true,
                 Some(Rule::LastSecond) => self.run.settings.has_majority_rule,
                 _ => false,
             };
@@ -113,10 +113,7 @@ impl Aftermath<'_> {
             judged.miss.is_loss && is_now && is_told && !is_set_aside
         };
         let Some((loss, status)) = judged.iter().find(is_loss).zip(self.status()) else { return };
-        // A full store keeps its outdated replica. If that wins a merge, the write is gone before its holders are.
-        let may_have_lost_merge =
-            full_stores::has_full_node(self.run, self.episode) && self.run.splits_in(self.episode).next().is_some();
-        let tells = |kind: &String| ABOUT_VALUES.contains(&&**kind) || may_have_lost_merge && kind == ABOUT_MERGES;
+        let tells = |kind: &String| ABOUT_VALUES.contains(&&**kind);
         if status.problems.iter().any(tells) {
             return findings.pass(Property::StatusTells);
         }
@@ -127,10 +124,7 @@ impl Aftermath<'_> {
         let has_no_witness = |lost: &Operation| self.witnesses_of(lost, &trouble).is_empty();
         // The values of a second cluster close the gaps of the first one.
         let is_covered_up = self.run.has_second_cluster(self.episode);
-        // As in `check_lost_writes`, the count of a lost merge ends with the process that has it.
-        let has_forgotten_merge =
-            may_have_lost_merge && self.counted_lost_writes() > 0 && self.run.ends_in(self.episode).next().is_some();
-        let is_forgotten = self.writes_that_may_be(write).any(has_no_witness) || has_forgotten_merge;
+        let is_forgotten = self.writes_that_may_be(write).any(has_no_witness);
         let is_restored = limits::are_witnesses_behind_snapshots(self.run, &witnesses, &trouble, status);
         let rule = is_forgotten.then_some(Rule::Forgotten).or(is_covered_up.then_some(Rule::NewSeeds));
         let rule = rule.or(is_restored.then_some(Rule::RestoredMajority));

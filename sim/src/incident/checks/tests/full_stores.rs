@@ -33,10 +33,11 @@ fn a_full_cluster_lets_a_node_leave() {
 }
 
 #[test]
-fn only_a_write_that_needs_no_memory_may_lack_its_replica_and_only_the_loss_of_a_holder_loses_it() {
+fn a_write_may_lack_its_replica_only_after_an_earlier_loss_and_only_the_loss_of_a_holder_loses_it() {
     let unsettled = || Story::of(SMALL).kind(Kind::Register).fill(ALL).put(N1, 'a').change(&[], |_| {});
     let read_after = |story: Story, node| story.at(10).restart(&[node]).at(20).read(N2, "a");
-    read_after(unsettled().put(N1, 'b'), N1).assert_allowed_by(Rule::StoreFull);
+    read_after(unsettled().crash(&[N3]).put(N1, 'b'), N1).assert_allowed_by(Rule::StoreFull);
+    read_after(unsettled().put(N1, 'b'), N1).assert_violates(Property::ValueSurvives);
     read_after(unsettled().put(N1, 'b'), N3).assert_violates(Property::ValueSurvives);
     read_after(unsettled().update(N1, "ab"), N1).assert_violates(Property::ValueSurvives);
     let left = unsettled().put(N1, 'b').at(10).leave(&[N1]).settle().at(20);
@@ -80,17 +81,20 @@ fn a_full_store_lets_a_message_wait_and_loses_none() {
 }
 
 #[test]
-fn a_side_may_lack_an_earlier_write_only_if_its_holder_was_too_full_for_the_replica() {
-    let apart = |story: Story| story.update(N1, "a").at(10).partition(&[N2], &[N1, N3]).read(N2, "");
-    apart(Story::of(SMALL).fill(&[N2])).assert_allowed_by(Rule::StoreFull);
-    apart(Story::of(SMALL)).assert_violates(Property::ReadsAreFresh);
+fn a_side_has_each_earlier_write_although_its_holder_was_full() {
+    let written = Story::of(SMALL).fill(&[N2]).update(N1, "a");
+    written.at(10).partition(&[N2], &[N1, N3]).read(N2, "").assert_violates(Property::ReadsAreFresh);
 }
 
 #[test]
-fn a_crash_delays_the_keys_of_other_nodes_only_if_their_holders_are_full() {
-    let failed = |story: Story| story.at(10).crash(&[N3]).at(11).fail(N1, Outcome::Unknown);
-    failed(Story::of(SMALL).fill(&[N2])).assert_allowed_by(Rule::Detection);
-    failed(Story::of(SMALL)).assert_violates(Property::Serves);
+fn a_crash_delays_no_key_of_other_nodes_although_its_holder_is_full() {
+    Story::of(SMALL)
+        .fill(&[N2])
+        .at(10)
+        .crash(&[N3])
+        .at(11)
+        .fail(N1, Outcome::Unknown)
+        .assert_violates(Property::Serves);
 }
 
 #[test]

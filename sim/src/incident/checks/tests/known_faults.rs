@@ -4,9 +4,6 @@ use super::*;
 use crate::incident::history::{Process, Task};
 use crate::incident::script::Kind;
 
-const SMALL: &str = "nodes 3 ; options --memory 256KiB";
-const CACHE: &str = "nodes 3 ; options --memory 256KiB --eviction volatile-lru";
-
 #[test]
 fn two_owners_are_known_only_after_a_partition_has_moved() {
     let take_turns = |story: Story| story.serve_alone(&[N2, N3]).serve(&[N1, N2].repeat(6));
@@ -72,48 +69,4 @@ fn an_unreported_loss_is_known_only_if_a_node_was_leaving_in_a_partition_during_
     lose(cut().change(&[N2], |node| node.process = Process::Leaving))
         .assert_shows(KnownFault::ReturningLeaverHidesALoss);
     lose(cut()).assert_is_new(Property::StatusTells);
-}
-
-#[test]
-fn a_torn_transaction_is_known_only_if_a_full_store_has_refused_a_part() {
-    let full = || Story::of(SMALL).kind(Kind::Transfer).fill(ALL);
-    full().tear(N1).read_half_of(N1, 'a').assert_shows(KnownFault::FullNodeTearsATransaction);
-    full().update(N1, "a").read_half_of(N1, 'a').assert_is_new(Property::Atomic);
-}
-
-#[test]
-fn the_loss_of_a_new_value_is_known_only_in_a_cache_that_has_lost_a_node() {
-    let written = |options| Story::of(options).fill(ALL).change(&[], |_| {}).update(N1, "a").at(10);
-    let read = |story: Story| story.settle().at(20).read(N2, "");
-    read(written(CACHE).restart(&[N1])).assert_shows(KnownFault::CacheAcknowledgesWithoutAReplica);
-    read(written(CACHE)).assert_is_new(Property::ValueSurvives);
-    read(written(SMALL).restart(&[N1])).assert_is_new(Property::ValueSurvives);
-}
-
-#[test]
-fn an_old_value_is_known_only_if_a_store_was_full_and_its_key_has_moved() {
-    let overwritten = |story: Story| story.kind(Kind::Page).put(N1, 'a').put(N1, 'b').at(10);
-    let moved = |story: Story| story.leave(&[N1]).settle().at(20).read(N2, "a");
-    moved(overwritten(Story::of(CACHE).fill(ALL))).assert_shows(KnownFault::CacheReturnsAnOverwrittenValue);
-    moved(overwritten(Story::of(CACHE))).assert_is_new(Property::NoOverwrittenValue);
-    overwritten(Story::of(CACHE).fill(ALL)).read(N1, "a").assert_is_new(Property::NoOverwrittenValue);
-}
-
-#[test]
-fn an_endless_shutdown_and_the_return_of_a_deleted_value_are_known_only_in_a_full_cluster() {
-    let leaving = |story: Story| story.update(N1, "a").at(10).change(&[N3], |node| node.process = Process::Leaving);
-    leaving(Story::of(SMALL).fill(ALL)).at(100).assert_shows(KnownFault::FullClusterKeepsALeavingNode);
-    leaving(Story::of(SMALL)).at(100).assert_is_new(Property::ShutdownEnds);
-
-    let returned = |story: Story| leaving(story).delete(N1).read(N1, "a");
-    returned(Story::of(SMALL).fill(ALL)).assert_shows(KnownFault::DeletedValueReturnsInAFullCluster);
-    returned(Story::of(SMALL)).assert_is_new(Property::ReadsAreFresh);
-}
-
-#[test]
-fn the_effect_of_a_refused_write_is_known_only_after_a_failover_to_a_full_store() {
-    let refuse = |story: Story| story.update(N1, "a").but(Outcome::Full).settle().read(N1, "a");
-    let full = || Story::of(SMALL).fill(ALL).at(10);
-    refuse(full().cut(&[N3])).assert_shows(KnownFault::RefusedWriteTakesEffect);
-    refuse(full()).assert_is_new(Property::RefusalIsFinal);
 }
