@@ -26,7 +26,7 @@ impl Patience {
         Self { leftovers: usize::MAX, freed_at: now, until: now + IDLE_MAX }
     }
 
-    /// Notes how many entries the node still keeps for others. Each epoch counts them again, so there a rise is progress too.
+    /// Notes how many entries or groups the node still keeps for others. Each epoch counts them again, so there a rise is progress too.
     pub fn note_leftovers(&mut self, now: Instant, leftovers: usize, follows_epochs: bool) {
         if leftovers < self.leftovers || leftovers > self.leftovers && follows_epochs {
             *self = Self { leftovers, ..Self::new(now) };

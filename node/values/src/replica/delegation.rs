@@ -249,6 +249,11 @@ impl<W> Replica<W> {
         }
     }
 
+    /// What a node without keys still waits for. Under epochs, it may still be a holder, so clients change its entries.
+    pub(crate) fn steps_of_hand_over(&self) -> usize {
+        self.mode.epochs().map_or_else(|| self.stored.leftovers(), |epochs| epochs.unstamped_groups())
+    }
+
     /// How many values this node has handed over without all their replicas, because their holders are full.
     pub(crate) fn unreplicated(&self) -> u64 {
         self.mode.moving().map_or(0, |moving| moving.unreplicated)

@@ -48,7 +48,8 @@ async fn await_takeover(host: &Host, store: &Store) -> bool {
         if left == 0 {
             return has_left_replicas(store);
         }
-        patience.note_leftovers(now, left, store.follows_epochs());
+        let steps = store.with(Replica::steps_of_hand_over).unwrap_or(0);
+        patience.note_leftovers(now, steps, store.follows_epochs());
         patience.note_progress(now, store.rebalancing());
         if patience.is_over(now) {
             tracing::warn!(

@@ -137,10 +137,14 @@ impl<W> Epochs<W> {
     /// About how many of the store's entries the owners still have to stamp at other holders.
     pub(crate) fn leftovers(&self, stored: &Stored<W>) -> usize {
         let held = if self.is_needed() { stored.leftovers() } else { 0 };
-        let unfinished = (0..self.count_owners()).filter(|place| !self.claims.finished.contains(place));
-        let groups: usize =
-            unfinished.map(|place| usize::from(*self.claims.claimed_by.get(&place).unwrap_or(&GROUPS))).sum();
+        let groups = self.unstamped_groups();
         (held * groups.max(1)).div_ceil(usize::from(GROUPS) * self.count_owners().max(1))
+    }
+
+    /// The groups that the owners still have to stamp, summed over the owners.
+    pub(crate) fn unstamped_groups(&self) -> usize {
+        let unfinished = (0..self.count_owners()).filter(|place| !self.claims.finished.contains(place));
+        unfinished.map(|place| usize::from(*self.claims.claimed_by.get(&place).unwrap_or(&GROUPS))).sum()
     }
 
     pub(crate) fn progress(&self) -> Progress {
