@@ -105,8 +105,6 @@ pub(super) struct Moving<W> {
     prefill_expected_until: Instant,
     /// Whether another node waits for more saved values, and so do the claims of this one.
     awaits_files: bool,
-    /// Whether this store has had no room for a replica since the last barrier.
-    has_refused_replicas: bool,
     /// See [`Appended::unreplicated`](message::Appended::unreplicated).
     pub(super) unreplicated: u64,
 
@@ -138,7 +136,6 @@ impl<W> Moving<W> {
             intake: Intake::default(),
             prefill_expected_until: Instant::ORIGIN,
             awaits_files: false,
-            has_refused_replicas: false,
             unreplicated: 0,
             outages: Self::no_outages(config),
             guesses: Guesses::default(),
@@ -163,7 +160,6 @@ impl<W> Moving<W> {
             view: &view,
             time: stored.time(now),
             has_values: !stored.entries.is_empty(),
-            lacks_replicas: self.has_refused_replicas,
             longest_wait: self.requests.longest_wait_of_changes(now),
         };
         self.outages.observe(now, &observation);

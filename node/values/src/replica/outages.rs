@@ -59,8 +59,6 @@ pub(super) struct Observation<'a> {
     /// The HLC time.
     pub(super) time: u64,
     pub(super) has_values: bool,
-    /// Whether it has had no room for some.
-    pub(super) lacks_replicas: bool,
     /// For how long the oldest copy of a recent change has waited for its answer.
     pub(super) longest_wait: Duration,
 }
@@ -110,11 +108,7 @@ impl Outages {
     }
 
     /// Removes the processes that are gone. Those that have not handed over their values are lost.
-    fn note_losses(
-        &mut self,
-        now: Instant,
-        &Observation { view, time, has_values, lacks_replicas, .. }: &Observation<'_>,
-    ) {
+    fn note_losses(&mut self, now: Instant, &Observation { view, time, has_values, .. }: &Observation<'_>) {
         // A member that leaves while no member owns keys hands nothing over. If this store has values, the whole
         // cluster is stopping.
         let leaves_in_vain = view.ring.members().is_empty() && !has_values;
@@ -131,7 +125,7 @@ impl Outages {
             }
             let is_replaced = view.others.contains_key(node);
             let is_down = view.down.iter().any(|process| process.node == *node);
-            if is_replaced || is_down || leaves_in_vain || leaves_elsewhere || lacks_replicas {
+            if is_replaced || is_down || leaves_in_vain || leaves_elsewhere {
                 let heard_at = self.trouble.end_of_member(time, contact.heard_at);
                 let lost = Lost { name: contact.name.to_string(), life: contact.process.life, heard_at };
                 self.gaps.note_lost(now, *node, &lost);
@@ -256,6 +250,11 @@ impl Outages {
     /// Keeps tombstones for a process that is about to bring saved values.
     pub(super) fn note_starting(&mut self, now: Instant, process: Instance) {
         self.missing.expect(process, deletion_ends(now));
+    }
+
+    /// This store has had no room for a replica of this owner.
+    pub(super) fn note_refused(&mut self, owner: NodeId) {
+        self.gaps.note_refused(owner);
     }
 
     pub(super) fn silent_seeds(&mut self) -> &mut SilentSeeds {

@@ -222,7 +222,6 @@ impl<W> Moving<W> {
 
     fn pass_barrier(&mut self, now: Instant, stored: &mut Stored<W>) {
         self.barrier.next_attempt = None;
-        self.has_refused_replicas = false;
         self.claims.note_barrier_passed(stored.owns_keys());
         let Some(view) = &self.view else { return };
         // Under the majority rule, the keys would be refused meanwhile.

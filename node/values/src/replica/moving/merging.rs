@@ -9,6 +9,7 @@ use swimring_membership::codec::Slice;
 
 use super::Moving;
 use super::conflicts::{Rival, Source};
+use super::siblings::would_tear_family;
 use crate::replica::stored::budget::Level;
 use crate::replica::stored::encoding::Item;
 use crate::replica::stored::entity::{self, Entity};
@@ -168,12 +169,14 @@ impl<W> Moving<W> {
     ) -> Result<Merged, Full> {
         let key_hash = change.place;
         let fits = source.is_admitted || stored.entries.has_room_to_take(now, &change);
-        if !fits && stored.access(key_hash) == Access::Elsewhere {
+        let is_owner = stored.access(key_hash) != Access::Elsewhere;
+        if !fits && !is_owner && !would_tear_family(&stored.entries, &change) {
             self.refuse(stored, &change);
             return Err(Full);
         }
         // An owner takes all other values beyond its limits, or it would call them absent.
         let is_evicted = !fits
+            && is_owner
             && is_evictable(stored.evictions.policy, change.content.key(), change.expires.is_some())
             && entity::due(&change.content).is_none();
         if is_evicted {
@@ -187,7 +190,9 @@ impl<W> Moving<W> {
     }
 
     fn refuse(&mut self, stored: &mut Stored<W>, newer: &Change) {
-        self.has_refused_replicas = true;
+        if let Some(owner) = self.owner(newer.place).filter(|_| self.is_holder(newer.place, newer.copies)) {
+            self.outages.note_refused(owner);
+        }
         let key = newer.content.key();
         if stored.entries.find(newer.place, key).is_some_and(|held| !held.is_deleted()) {
             stored.entries.remove_by_number(stored.group(newer.place).into(), stored.entries.key_number(key));

@@ -11,8 +11,9 @@ use swimring_ring::KeyHash;
 
 use super::peer::Kind;
 use super::{MESSAGE_BYTES, Moving};
+use crate::replica::stored::budget::Level;
 use crate::replica::stored::encoding::bytes_of;
-use crate::replica::stored::entries::Entry;
+use crate::replica::stored::entries::{Change, Entries, Entry, Room};
 use crate::replica::stored::{Access, Stored, VersionRef};
 
 /// Most bytes of siblings that accompany the changes of one group. Callers wait for them, and spare copies are made under overload.
@@ -69,6 +70,26 @@ pub(super) fn siblings_of<'a>(
         }
     }
     siblings
+}
+
+/// Whether a full store has to take a replica all the same, because it would otherwise have only some of a small family.
+///
+/// It refuses a new family only once it is beyond its limit. So it does not refuse one sibling, and take a smaller one.
+pub(super) fn would_tear_family(entries: &Entries, replica: &Change) -> bool {
+    let family = Family { key_hash: replica.place, copies: replica.copies };
+    let is_sibling = |entry: &&Entry| {
+        Family::of(entry) == family && !entry.is_deleted() && entry.content().key() != replica.content.key()
+    };
+    let mut has_sibling = false;
+    let mut bytes = replica.content.bytes();
+    for sibling in entries.group(entries.group_of(replica.place)).iter().filter(is_sibling) {
+        has_sibling = true;
+        bytes += bytes_of(sibling);
+        if bytes > BYTES_MAX {
+            break;
+        }
+    }
+    bytes <= BYTES_MAX && (has_sibling || entries.fits(Room { entries: 1, bytes: 0 }, Level::WholeReserve))
 }
 
 impl<W> Moving<W> {

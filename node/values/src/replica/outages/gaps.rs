@@ -3,6 +3,9 @@
 //! A store remembers the rings since all values last had their copies, and the members that it has lost since. A key is in a *gap* if
 //! all its nodes in one of these rings are lost. The barrier says when the copies exist again, and when members that
 //! have returned have handed over what they had.
+//!
+//! A store that has had no room for some replicas of an owner does not count as their holder. It alone knows that, and it is the
+//! next owner of those keys.
 
 mod reports;
 
@@ -70,6 +73,8 @@ struct Outage {
     /// The last ring under which all values had their copies, and the later ones. Never empty.
     rings: Vec<Ranking>,
     lost: OrderedMap<NodeId, Lost>,
+    /// Those of them whose replicas this store had refused.
+    without_replicas: OrderedSet<NodeId>,
     /// Whether the remaining values have their copies again. Until then, further losses add to this outage.
     is_over: bool,
     /// When it is given up.
@@ -89,6 +94,8 @@ pub(super) struct EndedGap {
 pub(crate) struct Gaps {
     outages: Vec<Outage>,
     ended: Vec<EndedGap>,
+    /// The owners whose replicas this store has refused since all values last had theirs.
+    refused: OrderedSet<NodeId>,
     pub(crate) silent_seeds: SilentSeeds,
 }
 
@@ -116,12 +123,21 @@ impl Outage {
             !has_too_few
                 && ring.owners(key_hash, usize::from(copies) + 1).iter().all(|owner| self.lost.contains_key(&owner.id))
         };
+        let was_only_at_owner = |ring: &Ranking| {
+            ring.owners(key_hash, 1).iter().any(|owner| self.lost_without_replicas().any(|node| node == owner.id))
+        };
         !self.lost.is_empty() && self.rings.iter().any(is_lost_under)
+            || !self.without_replicas.is_empty() && self.rings.iter().any(was_only_at_owner)
+    }
+
+    fn lost_without_replicas(&self) -> impl Iterator<Item = NodeId> {
+        self.without_replicas.iter().copied().filter(|node| self.lost.contains_key(node))
     }
 
     /// Whether it [covers](Self::covers) any key hash.
     fn covers_any(&self, copies: u8) -> bool {
-        self.rings.iter().any(|ring| has_gap(ring.members(), |node| self.lost.contains_key(&node), copies))
+        self.lost_without_replicas().next().is_some()
+            || self.rings.iter().any(|ring| has_gap(ring.members(), |node| self.lost.contains_key(&node), copies))
     }
 
     /// Stops waiting for its members. Returns the gap that they leave, if there is one.
@@ -267,17 +283,29 @@ impl Gaps {
             is_added = true;
         }
         if !is_added {
-            self.outages.push(Outage { rings: vec![ranking], lost: OrderedMap::new(), is_over: false, ends: now });
+            self.outages.push(Outage {
+                rings: vec![ranking],
+                lost: OrderedMap::new(),
+                without_replicas: OrderedSet::new(),
+                is_over: false,
+                ends: now,
+            });
             self.limit();
         }
     }
 
     /// Notes that a process is gone, and has not handed over its values.
     pub(crate) fn note_lost(&mut self, now: Instant, node: NodeId, lost: &Lost) {
+        let lacks_replicas = self.refused.contains(&node);
         for outage in self.ongoing() {
             outage.add_lost(node, lost.clone());
+            outage.without_replicas.extend(lacks_replicas.then_some(node));
             outage.ends = now + LASTS;
         }
+    }
+
+    pub(super) fn note_refused(&mut self, owner: NodeId) {
+        self.refused.insert(owner);
     }
 
     /// Notes that all values are where this ring wants them, including those that members have brought back.
@@ -286,6 +314,7 @@ impl Gaps {
         if ring.members().is_empty() {
             return;
         }
+        self.refused.clear();
         for mut outage in std::mem::take(&mut self.outages) {
             outage.is_over = true;
             let has_absent = outage.lost.keys().any(|node| ring.members().iter().all(|member| member.id != *node));
@@ -331,6 +360,7 @@ impl Gaps {
         for (node, lost) in new.lost {
             known.add_lost(node, lost);
         }
+        known.without_replicas.extend(new.without_replicas);
         known.ends = known.ends.max(new.ends);
     }
 
@@ -405,6 +435,16 @@ mod tests {
             assert_eq!(gaps.cover(key_hash, 1), is_lost);
         }
         assert_eq!([0, 1, 2].map(|copies| awaited(&gaps, copies)), ["de", "de", ""]);
+    }
+
+    #[test]
+    fn the_keys_of_one_lost_owner_are_in_a_gap_if_this_store_has_had_no_room_for_their_replicas() {
+        for (refused, expected) in [('c', "c"), ('b', "")] {
+            let mut gaps = after_losing("abc", "");
+            gaps.note_refused(id(refused));
+            gaps.note_lost(NOW, id('c'), &loss_of('c'));
+            assert_eq!(awaited(&gaps, 1), expected);
+        }
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use swimring_membership::ordered::OrderedMap;
+use swimring_membership::ordered::{OrderedMap, OrderedSet};
 use swimring_membership::{Instance, Instant, NodeId};
 use swimring_ring::{Ranking, Ring, RingMember};
 
@@ -160,7 +160,7 @@ impl Gaps {
             rings.retain(|ring| owners(ring).next().is_some());
             let ends = now + Duration::from_secs(ends_in_s).min(LASTS);
             if !rings.is_empty() {
-                self.add(Outage { rings, lost, is_over, ends });
+                self.add(Outage { rings, lost, without_replicas: OrderedSet::new(), is_over, ends });
             }
         }
     }
