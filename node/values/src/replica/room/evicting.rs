@@ -57,10 +57,7 @@ impl<W> Replica<W> {
         while !self.stored.entries.fits(growth, Level::Clients) {
             let entries = &self.stored.entries;
             if freed.entries > growth.entries && freed.bytes >= 2 * growth.bytes {
-                // What the evictions have freed may not have left the process.
-                let endangers_process =
-                    entries.budget.excess() > 0 && !entries.fits_budget(growth, Level::WholeReserve);
-                return if endangers_process { Err(Full) } else { Ok(()) };
+                break;
             }
             // The reserve bridges the time until other owners have evicted.
             let may_wait = entries.fits(growth, Level::HalfReserve);

@@ -7,7 +7,7 @@
 
 /// The program, its threads, its rings and its connections to other nodes.
 const PROCESS_BYTES: usize = 64 << 20;
-/// Uncounted memory lowers the limits only beyond this part of the budget.
+/// So much of the budget may be uncounted without a look for its cause.
 const TOLERATED_PERCENT: usize = 5;
 /// An entry besides its key and value: its place in its group and in the index, and their spare capacity.
 pub(crate) const ENTRY_BYTES: usize = 128;
@@ -111,27 +111,18 @@ impl Budget {
         self.percent(Level::Clients.percent_of_budget())
     }
 
-    /// The uncounted memory that lowers the limits.
-    pub(crate) fn excess(self) -> usize {
-        self.uncounted_bytes.saturating_sub(self.percent(TOLERATED_PERCENT))
-    }
-
-    /// The most memory that entries may take now. A takeover can reuse what the allocator keeps, so it needs no room above that.
+    /// The most memory that entries may take now. The resident memory does not lower it: an eviction frees none of that at
+    /// once, so each one would call for the next.
     pub(crate) fn limit(self, level: Level) -> usize {
-        let by_resident = self.percent(level.percent_of_budget()).saturating_sub(self.excess());
-        by_resident.min(self.counted_max(level)).saturating_sub(self.other_bytes)
-    }
-
-    /// Like the [`limit`](Self::limit) of clients, whatever the resident memory is.
-    pub(crate) fn counted_limit(self) -> usize {
-        self.counted_max(Level::Clients).saturating_sub(self.other_bytes)
+        self.counted_max(level).saturating_sub(self.other_bytes)
     }
 
     /// At 1, clients can add nothing.
     pub(crate) fn fill(self, entry_bytes: usize) -> f64 {
-        let counted = entry_bytes + self.other_bytes;
-        let fraction = |bytes: usize, most: usize| if most == 0 { 1.0 } else { bytes as f64 / most as f64 };
-        fraction(counted, self.counted_max(Level::Clients)).max(fraction(counted + self.excess(), self.usual_limit()))
+        match self.counted_max(Level::Clients) {
+            0 => 1.0,
+            most => (entry_bytes + self.other_bytes) as f64 / most as f64,
+        }
     }
 
     pub(crate) fn keep_room_for_takeover(&mut self, growth: f64) {
@@ -146,9 +137,11 @@ impl Budget {
         self.uncounted_bytes = resident.saturating_sub(counted);
     }
 
-    /// Whether so much is uncounted that it keeps clients from writing, or soon will.
+    /// Whether so much is uncounted that it takes the reserve, or soon will.
     pub(crate) fn lacks_uncounted_memory(self, entry_bytes: usize) -> bool {
-        self.excess() > 0 && entry_bytes + 2 * self.percent(TOLERATED_PERCENT) > self.limit(Level::Clients)
+        let tolerated = self.percent(TOLERATED_PERCENT);
+        let taken = entry_bytes + self.other_bytes + self.uncounted_bytes;
+        self.uncounted_bytes > tolerated && taken + tolerated > self.usual_limit()
     }
 }
 
@@ -178,25 +171,22 @@ mod tests {
     }
 
     #[test]
-    fn resident_memory_that_nothing_explains_lowers_the_limits_of_a_process_only() {
-        let resident = Some(PROCESS_BYTES + ROOM / 2);
-        let mut of_process = Budget::of_process(PROCESS_BYTES + ROOM);
-        let mut of_store = Budget::of_store(ROOM);
-        for budget in [&mut of_process, &mut of_store] {
-            budget.follow(ROOM / 10, 0, resident);
-        }
-        assert_eq!([of_process, of_store].map(|budget| percent_at(budget, Level::Clients)), [45, 80]);
-        of_process.follow(ROOM / 2, ROOM / 100, resident);
-        assert_eq!(percent_at(of_process, Level::Clients), 79);
+    fn resident_memory_that_nothing_explains_lowers_no_limit() {
+        let mut budget = Budget::of_process(PROCESS_BYTES + ROOM);
+        budget.follow(ROOM / 10, ROOM / 100, Some(PROCESS_BYTES + ROOM));
+        assert_eq!([Level::Clients, Level::WholeReserve].map(|level| percent_at(budget, level)), [79, 89]);
+        assert_eq!((budget.fill(ROOM / 10) * 100.0).round(), 14.0);
     }
 
     #[test]
-    fn uncounted_memory_takes_nothing_from_a_store_that_keeps_room_for_a_takeover_anyway() {
-        let mut budget = Budget::of_process(PROCESS_BYTES + ROOM);
-        budget.keep_room_for_takeover(1.5);
-        budget.follow(ROOM / 2, 0, Some(PROCESS_BYTES + ROOM / 10 * 7));
-        assert_eq!(percent_at(budget, Level::Clients), 60);
-        assert_eq!((budget.fill(ROOM / 2) * 100.0).round(), 83.0);
+    fn only_a_process_that_is_nearly_full_lacks_its_uncounted_memory() {
+        let lacks = |mut budget: Budget, resident| {
+            budget.follow(ROOM / 10, 0, Some(PROCESS_BYTES + resident));
+            budget.lacks_uncounted_memory(ROOM / 10)
+        };
+        assert!(lacks(Budget::of_process(PROCESS_BYTES + ROOM), ROOM / 10 * 8));
+        assert!(!lacks(Budget::of_process(PROCESS_BYTES + ROOM), ROOM / 2));
+        assert!(!lacks(Budget::of_store(ROOM), ROOM));
     }
 
     #[test]

@@ -130,13 +130,12 @@ impl Entries {
         self.sums.memory() + room.memory() <= self.budget.limit(level)
     }
 
-    /// Whether the store would still be beyond the level of clients if this much more came, and that much went. Only counted
-    /// memory matters, because an eviction does not lower the resident memory.
+    /// Whether the store would still be beyond the level of clients if this much more came, and that much went.
     pub(crate) fn stays_beyond_limits(&self, coming: Room, going: Room) -> bool {
         let values = self.sums.values;
         values.count + coming.entries > self.limits.entries_max.saturating_add(going.entries)
             || values.bytes + coming.bytes > self.limits.bytes_max.saturating_add(going.bytes)
-            || self.sums.memory() + coming.memory() > self.budget.counted_limit().saturating_add(going.memory())
+            || self.sums.memory() + coming.memory() > self.budget.limit(Level::Clients).saturating_add(going.memory())
     }
 
     /// Whether tombstones take more memory than is left for clients, and enough to pay for a look at all entries.
