@@ -6,7 +6,8 @@
 //! - `sweep --profile forward` or `sweep --plan sim/plans/FILE`: other plans than those of the default profile;
 //! - `scenarios --family NAME`: a family of scenarios;
 //! - `violates PROPERTY`: the property that one of the plans must violate. Without this line, any failure counts;
-//! - `test PACKAGE NAME`: a unit test, for bugs whose effects other code repairs before a property breaks.
+//! - `test PACKAGE NAME`: a unit test, for bugs whose effects other code repairs before a property breaks;
+//! - `kit NAME`: a test in `node/tests/kit`.
 //!
 //! Sweeps run without debug assertions, because an invariant would often fail before the property that the mutant is
 //! meant to test. Unit tests run with them.
@@ -76,19 +77,30 @@ enum Detector {
     Plan(PathBuf),
     /// A sweep of a family of scenarios.
     Scenarios(String),
-    /// A unit test of a package.
-    Test { package: String, name: String },
+    Test(Test),
+}
+
+/// One test that Cargo runs.
+#[derive(Clone, Debug)]
+struct Test {
+    package: String,
+    /// Cargo's option for the program that has it.
+    target: &'static str,
+    name: String,
 }
 
 impl Detector {
     fn read(line: &str) -> Option<Self> {
         let (kind, rest) = line.split_once(' ')?;
+        if kind == "kit" {
+            return Some(Self::Test(Test { package: "swimring".into(), target: "--test=kit", name: rest.into() }));
+        }
         let (first, second) = rest.split_once(' ')?;
         match (kind, first) {
             ("sweep", "--profile") => Some(Self::Profile(second.into())),
             ("sweep", "--plan") => Some(Self::Plan(second.into())),
             ("scenarios", "--family") => Some(Self::Scenarios(second.into())),
-            ("test", _) => Some(Self::Test { package: first.into(), name: second.into() }),
+            ("test", _) => Some(Self::Test(Test { package: first.into(), target: "--lib", name: second.into() })),
             _ => None,
         }
     }
@@ -277,7 +289,7 @@ fn attempt(trial: &Trial, mutant: &Mutant, scratch: &Path) -> Result<Option<Row>
             Detector::Profile(profile) => ["sweep".into(), "--profile".into(), profile.into()],
             Detector::Plan(plan) => ["sweep".into(), "--plan".into(), trial.sources.join(plan).into()],
             Detector::Scenarios(family) => ["scenarios".into(), "--family".into(), family.into()],
-            Detector::Test { package, name } => return test(mutant, &changes, scratch, &package, &name),
+            Detector::Test(named) => return test(mutant, &changes, scratch, &named),
         };
     let simulator =
         |program| Simulator { program, arguments: &arguments, mutant: &mutant.name, waited: Default::default() };
@@ -345,19 +357,14 @@ fn build_control(mutant: &Mutant, scratch: &Path) -> Result<PathBuf, MutantsErro
     Ok(control)
 }
 
-/// Runs the unit test that the patch names, first without the patch.
-fn test(
-    mutant: &Mutant,
-    changes: &[Change],
-    scratch: &Path,
-    package: &str,
-    name: &str,
-) -> Result<Option<Row>, MutantsError> {
+/// Runs the test that the patch names, first without the patch.
+fn test(mutant: &Mutant, changes: &[Change], scratch: &Path, test: &Test) -> Result<Option<Row>, MutantsError> {
     const PASSED: &str = "1 passed; 0 failed";
     const FAILED: &str = "0 passed; 1 failed";
+    let Test { package, target, name } = test;
     let run = || {
-        build(mutant, scratch, "test", &["--package", package, "--lib", "--no-run"])?;
-        let output = cargo(scratch, "test", &["--package", package, "--lib", name, "--", "--exact"])?;
+        build(mutant, scratch, "test", &["--package", package, target, "--no-run"])?;
+        let output = cargo(scratch, "test", &["--package", package, target, name, "--", "--exact"])?;
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     };
     let of_control = run()?;
@@ -437,7 +444,7 @@ mod tests {
     fn every_patch_names_either_the_property_or_the_test_that_detects_it() {
         let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
         for mutant in Mutant::all(&sources).expect("the repository has mutants") {
-            let names_test = matches!(mutant.detector, Some(Detector::Test { .. }));
+            let names_test = matches!(mutant.detector, Some(Detector::Test(_)));
             assert_ne!(mutant.property.is_some(), names_test, "{}", mutant.name);
         }
     }
