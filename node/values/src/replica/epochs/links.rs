@@ -16,6 +16,7 @@ use super::message::{Message, Receipt, Segment};
 use super::stream::{Inbound, Outbound};
 use super::supplying::OpenManifests;
 use super::waiters::Obstacle;
+use crate::replica::room::PROBED_EVERY;
 use crate::replica::stored::Stored;
 use crate::replica::stored::encoding::decode;
 use crate::replica::stored::requests::{Outgoing, RequestOutcome};
@@ -87,6 +88,8 @@ pub(super) struct Links {
     last_request: u64,
     /// When to look for a silent owner next.
     watch_at: Option<Instant>,
+    /// When to ask the full holders whether they have room again.
+    probe_at: Option<Instant>,
     /// When this store has last been late itself, or has found a second one slow.
     troubled_at: Instant,
     pub(super) silent: Option<NodeId>,
@@ -102,6 +105,7 @@ impl Links {
             in_flight: OrderedMap::new(),
             last_request,
             watch_at: None,
+            probe_at: None,
             troubled_at: Instant::ORIGIN,
             silent: None,
         };
@@ -182,12 +186,19 @@ impl Links {
     }
 
     pub(super) fn poll_timeout(&self) -> Option<Instant> {
-        self.paused.values().copied().chain(self.watch_at).min()
+        self.paused.values().copied().chain(self.watch_at).chain(self.probe_at).min()
     }
 
     pub(super) fn handle_timeout(&mut self, now: Instant) {
         self.ready.extend(self.paused.iter().filter(|(_, until)| **until <= now).map(|(place, _)| *place));
         self.paused.retain(|_, until| now < *until);
+        if self.probe_at.take_if(|at| *at <= now).is_some() {
+            for place in self.places() {
+                if self.all[place].is_full {
+                    self.ask_for_receipt(place);
+                }
+            }
+        }
     }
 
     /// Finds out whether one of the first links, those to the `owners`, is silent.
@@ -305,6 +316,9 @@ impl<W> Epochs<W> {
         link.round_trip = now.since(lease.begins);
         link.is_full = receipt.is_full;
         link.pause = Duration::ZERO;
+        if receipt.is_full {
+            self.links.probe_at.get_or_insert(now + PROBED_EVERY);
+        }
         stored.clock.hear(now, receipt.time);
         self.claims.end_pause();
         self.wake(now, stored, Obstacle::Holder(place));

@@ -15,14 +15,13 @@ use super::hold_off::HoldOff;
 use super::message::Request;
 use super::peer::Kind;
 use super::requests::Sent;
+use crate::replica::room::PROBED_EVERY;
 use crate::replica::stored::Stored;
 use crate::replica::stored::budget::Level;
 use crate::replica::stored::encoding::encode;
 use crate::replica::stored::entries::{COPIES_MAX, Entries, Room};
 use crate::replica::stored::versions::written_at;
 
-/// How often an owner asks a holder without room whether that has changed.
-const PROBED_EVERY: Duration = Duration::from_millis(250);
 /// The versions of the writes of one step exceed its HLC time by less.
 const STEP_LASTS_NS: u64 = 1_000_000;
 /// The pauses between repairs that a holder refuses.
