@@ -24,7 +24,7 @@ impl Values {
         let Some(store) = self.store() else { return true };
         // The only node of a cluster keeps its keys, because clients still ask for them.
         if store.is_empty() || is_only_member(&host.view()) {
-            return true;
+            return has_left_replicas(store);
         }
         if Others::of(&host.view()).has_successor {
             host.prefill_successors().await;
