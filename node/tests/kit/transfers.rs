@@ -33,11 +33,17 @@ fn changed_value(key: usize) -> Option<String> {
     key.is_multiple_of(2).then(|| "new".into())
 }
 
+/// On a link that a prefill saturates, a write can miss its deadline. It is then repeated once.
 async fn change(node: &Swimring) {
     let [_, changed] = maps(node);
-    let change = async |key: usize| match changed_value(key) {
-        Some(value) => _ = changed.put(&key.to_string(), &value).await.expect("the call succeeds"),
-        None => _ = changed.delete(&key.to_string()).await.expect("the call succeeds"),
+    let attempt = async |key: usize| match changed_value(key) {
+        Some(value) => changed.put(&key.to_string(), &value).await.map(drop),
+        None => changed.delete(&key.to_string()).await.map(drop),
+    };
+    let change = async |key| {
+        if attempt(key).await.is_err() {
+            attempt(key).await.expect("the call succeeds");
+        }
     };
     join_all((0..KEYS).map(change)).await;
 }
