@@ -35,7 +35,10 @@ fn values_that_are_in_use_stay_and_evicted_ones_do_not_return_after_a_crash() {
         let kept = count(&map, "k", 0..600).await;
         assert!((120..=165).contains(&kept), "{kept}");
         sim.kill(2).await;
-        assert_eq!(count(&map, "k", 0..600).await, kept);
+        sim.settled().await;
+        assert_eq!(count(&map, "k", 10..200).await, 0);
+        let left = count(&map, "k", 0..600).await;
+        assert!((75..=100).contains(&left), "both survivors have all values, so they evict to their limit: {left}");
     });
 }
 

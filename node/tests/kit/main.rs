@@ -36,6 +36,7 @@ mod receipts;
 mod repetition;
 mod roles;
 mod rollouts;
+mod room;
 mod router;
 mod saving;
 mod services;

@@ -10,6 +10,7 @@ mod drift;
 mod ejection;
 mod founding;
 mod known_faults;
+mod room;
 mod sizes;
 mod upgrades;
 mod version_1;

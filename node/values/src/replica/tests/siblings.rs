@@ -1,6 +1,7 @@
 //! A node has all keys of a key hash or none, so that it never serves half of a transaction.
 
 use super::*;
+use crate::replica::stored::budget::Budget;
 
 /// Three nodes, of which two have the keys `a`, `b` and `c` of one key hash.
 struct Accounts {
@@ -38,6 +39,12 @@ impl Accounts {
 
     /// Lets time pass, and looks at the third node after each message.
     fn exchange(&mut self) {
+        self.exchange_and_check(|accounts| {
+            assert!(matches!(accounts.keys_at_third(), 0 | 3), "it has {} of 3 keys", accounts.keys_at_third());
+        });
+    }
+
+    fn exchange_and_check(&mut self, check: impl Fn(&Self)) {
         for _ in 0..60 {
             self.cluster.now = self.cluster.now + Duration::from_millis(60);
             for node in 0..3 {
@@ -45,7 +52,7 @@ impl Accounts {
             }
             while !self.cluster.mail.is_empty() {
                 self.cluster.deliver(0);
-                assert!(matches!(self.keys_at_third(), 0 | 3), "it has {} of 3 keys", self.keys_at_third());
+                check(self);
             }
         }
     }
@@ -68,6 +75,15 @@ impl Accounts {
         accounts.cluster.deliver_all();
         assert_eq!(accounts.keys_at_third(), 0);
         accounts
+    }
+
+    fn store(&mut self, node: usize) -> &mut Replica<u64> {
+        self.cluster.nodes[node].store.as_mut().unwrap()
+    }
+
+    /// Leaves a store room for one small value.
+    fn shrink(&mut self, node: usize) {
+        self.store(node).set_budget(Budget::of_store(200));
     }
 
     fn deliver_last(&mut self) {
@@ -109,4 +125,37 @@ fn a_repair_that_overtakes_a_change_brings_its_siblings() {
     accounts.cluster.tick(accounts.owner);
     accounts.deliver_last();
     assert_eq!(accounts.keys_at_third(), 3);
+}
+
+#[test]
+fn a_holder_that_fills_up_takes_the_rest_of_a_family() {
+    let mut accounts = Accounts::without_holder();
+    accounts.shrink(accounts.third);
+    accounts.exchange();
+    assert_eq!(accounts.keys_at_third(), 3);
+}
+
+#[test]
+fn a_holder_without_room_for_a_later_version_drops_the_earlier_one() {
+    let mut accounts = Accounts::new();
+    let Accounts { owner, holder, .. } = accounts;
+    accounts.shrink(holder);
+    let now = accounts.cluster.now;
+    let options = WriteOptions { copies: 1, ..WriteOptions::default() };
+    accounts.store(owner).put(now, key_hash(0), KeyValue::new(b"a", &[0; 200_000]), options).unwrap();
+    accounts.cluster.pump(owner);
+    accounts.cluster.deliver_all();
+    assert!(accounts.store(holder).get(now, key_hash(0), b"a").is_none());
+    assert!(accounts.store(holder).get(now, key_hash(0), b"b").is_some());
+}
+
+#[test]
+fn a_deleted_value_does_not_wait_long_for_siblings_that_have_to_stay() {
+    let mut accounts = Accounts::with_spare_copy();
+    let now = accounts.cluster.now;
+    let options = WriteOptions { copies: 1, ..WriteOptions::default() };
+    assert!(accounts.store(accounts.owner).delete(now, key_hash(0), b"c", options));
+    accounts.exchange_and_check(|_| {});
+    assert!(accounts.store(accounts.third).get(now, key_hash(0), b"c").is_none());
+    assert_eq!(accounts.keys_at_third(), 2);
 }

@@ -2,7 +2,6 @@
 
 use super::*;
 use crate::incident::history::{Process, Task};
-use crate::incident::script::Kind;
 
 #[test]
 fn two_owners_are_known_only_after_a_partition_has_moved() {

@@ -1,0 +1,249 @@
+//! The invariants of `node/values/ROOM.md`, for Redis clients of nodes with small budgets.
+
+use std::ops::Range;
+
+use swimring::proto::redis::reply::Reply;
+use swimring::stopping::{Stop, StopPolicy};
+use swimring::test_kit::Sim;
+use swimring::test_kit::incident::redis::{Connection, RedisPort};
+use swimring::{Builder, Eviction, Store};
+use tokio::time::{Instant, sleep};
+
+use crate::Stores;
+use crate::majority::SECOND;
+
+const BUDGET: usize = 512 << 10;
+const MODES: [fn(Builder) -> Builder; 2] = [|builder| builder, |builder| builder.majority(3)];
+
+fn budgeted() -> Store {
+    Store::with_memory(BUDGET)
+}
+
+fn cache() -> Store {
+    budgeted().evicting(Eviction::VolatileLru)
+}
+
+struct Client {
+    connection: Connection,
+    _port: RedisPort,
+}
+
+impl Client {
+    fn of(sim: &Sim, node: usize) -> Self {
+        let port = RedisPort::open(&sim.node(node));
+        Self { connection: port.connect().expect("the port is open"), _port: port }
+    }
+
+    async fn pipeline(&mut self, commands: &[&[&str]]) -> Vec<Reply> {
+        self.connection.send(commands).await.expect("the connection is open");
+        let mut replies = Vec::new();
+        for _ in commands {
+            replies.push(self.connection.receive().await.expect("the connection is open"));
+        }
+        replies
+    }
+
+    async fn run(&mut self, command: &[&str]) -> Reply {
+        self.pipeline(&[command]).await.remove(0)
+    }
+
+    async fn transaction(&mut self, commands: &[&[&str]]) -> Reply {
+        let replies = self.pipeline(&[&[&["MULTI"][..]], commands, &[&["EXEC"]]].concat()).await;
+        replies.into_iter().next_back().expect("EXEC has a reply")
+    }
+
+    /// Runs a command for each key `{prefix}{number}`, and returns the replies.
+    async fn for_each(&mut self, name: &str, prefix: &str, numbers: Range<usize>, rest: &[&str]) -> Vec<Reply> {
+        let keys = Vec::from_iter(numbers.map(|number| format!("{prefix}{number}")));
+        let commands = Vec::from_iter(keys.iter().map(|key| [&[name, key], rest].concat()));
+        let mut replies = Vec::new();
+        for few in commands.chunks(25) {
+            replies.extend(self.pipeline(&Vec::from_iter(few.iter().map(Vec::as_slice))).await);
+        }
+        replies
+    }
+
+    /// Writes until a value is refused. Returns how many were stored before it.
+    async fn fill(&mut self, prefix: &str, value_bytes: usize) -> usize {
+        let value = "v".repeat(value_bytes);
+        let mut count = 0;
+        while self.run(&["SET", &format!("{prefix}{count}"), &value]).await == Reply::ok() {
+            count += 1;
+        }
+        count
+    }
+
+    async fn count_present(&mut self, prefix: &str, numbers: Range<usize>) -> usize {
+        let replies = self.for_each("EXISTS", prefix, numbers, &[]).await;
+        replies.iter().filter(|reply| **reply == Reply::Integer(1)).count()
+    }
+}
+
+fn has_code(reply: &Reply, code: &str) -> bool {
+    matches!(reply, Reply::Error(text) if text.starts_with(code))
+}
+
+/// A prefix of keys with this owner and this holder.
+fn tag_at(sim: &Sim, holders: [usize; 2]) -> String {
+    let node = sim.node(0);
+    let wanted = holders.map(|number| sim.node(number).id());
+    let is_there = |tag: &String| {
+        let view = node.view();
+        view.ring().owners(node.hash(tag.as_bytes()), 2).iter().map(|owner| owner.id).eq(wanted)
+    };
+    format!("{{{}}}", (0..1_000).map(|number| format!("q{number}")).find(is_there).expect("each pair has some keys"))
+}
+
+#[test]
+fn a_full_node_runs_a_transaction_as_a_whole_or_not_at_all() {
+    for mode in MODES {
+        crate::seeds([0]).run(async |sim| {
+            Stores::start_with(&sim, 3, budgeted, mode).await;
+            let mut client = Client::of(&sim, 0);
+            client.pipeline(&[&["RPUSH", "{q}active", "a", "b"], &["SET", "{q}version", "1"]]).await;
+            client.fill("{q}large", 4_000).await;
+            client.fill("{q}small", 10).await;
+
+            let long = "x".repeat(2_000);
+            let moved = client.transaction(&[&["LREM", "{q}active", "1", "a"], &["RPUSH", "{q}retry", &long]]).await;
+            assert!(matches!(&moved, Reply::Array(replies) if replies.iter().all(|reply| has_code(reply, "OOM"))));
+            assert!(has_code(&client.run(&["MSET", "{q}version", "2", "{q}data", &long]).await, "OOM"));
+            let unchanged = client.pipeline(&[&["LLEN", "{q}active"], &["GET", "{q}version"]]).await;
+            assert_eq!(unchanged, [Reply::Integer(2), Reply::text("1")]);
+
+            let replaced = client.transaction(&[&["DEL", "{q}large0"], &["SET", "{q}data", &long]]).await;
+            assert_eq!(replaced, Reply::Array(vec![Reply::Integer(1), Reply::ok()]), "it frees more than it adds");
+            let replies = client.pipeline(&[&["SET", "{q}more", &long.repeat(9)], &["LPOP", "{q}active"]]).await;
+            assert!(has_code(&replies[0], "OOM") && replies[1] == Reply::text("a"), "{replies:?}");
+        });
+    }
+}
+
+#[test]
+fn a_full_holder_stops_the_writes_of_a_cache_that_has_nothing_to_evict() {
+    for mode in MODES {
+        crate::seeds([0]).run(async |sim| {
+            let stores = Stores::start_with(&sim, 3, cache, mode).await;
+            let mut client = Client::of(&sim, 1);
+            client.fill(&tag_at(&sim, [1, 2]), 4_000).await;
+            let second = tag_at(&sim, [0, 2]);
+            let acknowledged = client.fill(&second, 4_000).await;
+            assert!(stores.of(2).memory_use().values < BUDGET as u64 * 9 / 10);
+            sim.kill(0).await;
+            sleep(5 * SECOND).await;
+            assert_eq!(client.count_present(&second, 0..acknowledged).await, acknowledged);
+        });
+    }
+}
+
+#[test]
+fn a_holder_takes_an_admitted_value_that_exceeds_its_reserve() {
+    crate::seeds([0]).run(async |sim| {
+        Stores::start(&sim, 3, budgeted).await;
+        let mut client = Client::of(&sim, 1);
+        client.fill(&tag_at(&sim, [1, 2]), 4_000).await;
+        let key = format!("{}large", tag_at(&sim, [0, 2]));
+        assert_eq!(client.run(&["SET", &key, &"v".repeat(200_000)]).await, Reply::ok());
+        sim.partition(&[0], &[1, 2]);
+        sleep(10 * SECOND).await;
+        assert_eq!(client.run(&["STRLEN", &key]).await, Reply::Integer(200_000));
+    });
+}
+
+#[test]
+fn a_cache_keeps_the_latest_keys_of_each_owner_although_one_node_is_smaller() {
+    crate::seeds([0]).run(async |sim| {
+        let store_of = |number: usize| Store::with_memory(BUDGET - number * BUDGET / 8).evicting(Eviction::AllKeysLru);
+        sim.launch(2, move |number, builder: Builder| builder.store(store_of(number))).await;
+        sim.settled().await;
+        let mut client = Client::of(&sim, 0);
+        let replies = client.for_each("SET", "page", 0..2_000, &[&"p".repeat(500)]).await;
+        assert!(replies.iter().all(|reply| *reply == Reply::ok()));
+        assert_eq!(client.count_present("page", 1_800..2_000).await, 200);
+    });
+}
+
+#[test]
+fn a_flushed_store_takes_as_many_keys_again() {
+    for mode in MODES {
+        crate::seeds([0]).run(async |sim| {
+            Stores::start_with(&sim, 3, || Store::with_memory(BUDGET / 4), mode).await;
+            let mut client = Client::of(&sim, 0);
+            let at_first = client.fill("client:", 2).await;
+            assert_eq!(client.run(&["FLUSHALL"]).await, Reply::ok());
+            sleep(2 * SECOND).await;
+            let afterwards = client.fill("tenant:", 2).await;
+            assert!(afterwards > at_first * 3 / 4, "{afterwards} after {at_first}");
+        });
+    }
+}
+
+#[test]
+fn a_full_store_keeps_its_tombstones_for_a_member_that_is_away() {
+    crate::seeds([0]).run(async |sim| {
+        Stores::start(&sim, 3, || Store::with_memory(BUDGET / 2)).await;
+        let mut client = Client::of(&sim, 0);
+        let keys = 0..1_000;
+        client.for_each("SET", "session", keys.clone(), &["yes"]).await;
+        sim.partition(&[0, 1], &[2]);
+        sleep(10 * SECOND).await;
+        client.for_each("DEL", "session", keys.clone(), &[]).await;
+        sleep(10 * SECOND).await;
+        sim.heal();
+        sim.settled().await;
+        assert_eq!(client.count_present("session", keys).await, 0);
+    });
+}
+
+#[test]
+fn a_node_leaves_a_full_cluster_and_says_that_replicas_are_missing() {
+    crate::seeds([0]).run(async |sim| {
+        Stores::start(&sim, 3, budgeted).await;
+        let mut client = Client::of(&sim, 0);
+        let stored = client.fill("value", 4_000).await;
+        sim.on_shutdown(async |_, node| {
+            let began = Instant::now();
+            let stopped = Stop::new(StopPolicy::after_values(SECOND)).run(&node).await;
+            assert!(!stopped.is_handed_over);
+            assert!(began.elapsed() < 4 * SECOND, "it has waited for room that cannot come");
+        });
+        sim.leave(2).await;
+        assert_eq!(client.count_present("value", 0..stored).await, stored);
+    });
+}
+
+#[test]
+fn a_node_that_is_stopped_in_a_partition_ends_although_clients_keep_writing() {
+    crate::seeds([0]).run(async |sim| {
+        Stores::start_with(&sim, 5, Store::default, |builder| builder.majority(5)).await;
+        let mut client = Client::of(&sim, 2);
+        client.for_each("SET", "before", 0..200, &["v"]).await;
+        sim.partition(&[0, 1], &[2, 3, 4]);
+        sleep(6 * SECOND).await;
+        let leaver = sim.node(4);
+        let writing = async {
+            for first in (0..4_000).step_by(10) {
+                client.for_each("SET", "during", first..first + 10, &["v"]).await;
+                sleep(SECOND / 10).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = writing => panic!("the node takes the writes of clients for progress"),
+            _ = leaver.hand_over() => {}
+        }
+    });
+}
+
+#[test]
+fn the_error_of_a_script_refuses_no_later_push() {
+    crate::seeds([0]).run(async |sim| {
+        Stores::start(&sim, 3, budgeted).await;
+        let mut client = Client::of(&sim, 0);
+        for text in ["UNKNOWN user", "OOM command not allowed when used memory > 'maxmemory'."] {
+            let script = ["EVAL", "return redis.error_reply(ARGV[1])", "1", "user:1", text];
+            let replies = client.pipeline(&[&script, &["PUBLISH", "news", "hello"]]).await;
+            assert_eq!(replies, [Reply::Error(text.into()), Reply::Integer(0)]);
+        }
+    });
+}
