@@ -3,7 +3,7 @@
 pub(crate) mod atomic_file;
 pub mod ca_replacement;
 pub mod certs;
-mod cgroup;
+pub mod cgroup;
 #[cfg(feature = "clients")]
 pub mod client_tcp;
 #[cfg(feature = "clients")]

@@ -2,15 +2,25 @@
 
 use std::fs::read_to_string;
 use std::path::{Path, PathBuf};
-use std::sync::OnceLock;
+use std::sync::LazyLock;
+
+use crate::lock::Lock;
 
 /// Version 1 writes "no limit" as a number close to 2^63, which depends on the size of a page.
 const UNLIMITED_FROM: u64 = 1 << 60;
 
-/// The limit in bytes. It is read once, because these files can block while the kernel changes any cgroup.
+static LAST_READ: LazyLock<Lock<Option<u64>>> = LazyLock::new(|| Lock::new(read_limit(Path::new("/"))));
+
+/// The limit in bytes, as it was last read.
 pub(super) fn memory_limit() -> Option<u64> {
-    static LIMIT: OnceLock<Option<u64>> = OnceLock::new();
-    *LIMIT.get_or_init(|| read_limit(Path::new("/")))
+    *LAST_READ.lock()
+}
+
+/// Reads the limit again. That can block while the kernel changes any cgroup.
+pub fn read_memory_limit() -> Option<u64> {
+    let limit = read_limit(Path::new("/"));
+    *LAST_READ.lock() = limit;
+    limit
 }
 
 /// `root` is the directory that holds `proc` and `sys`.
@@ -25,7 +35,9 @@ fn read_limit(root: &Path) -> Option<u64> {
 
 /// `None` if the file is missing or sets no limit, which version 2 writes as `max`.
 fn read_bytes(file: &Path) -> Option<u64> {
-    let bytes = read_to_string(file).ok()?.trim().parse().ok()?;
+    let text = read_to_string(file).ok()?;
+    let of_ancestors = text.lines().find_map(|line| line.strip_prefix("hierarchical_memory_limit "));
+    let bytes = of_ancestors.unwrap_or(&text).trim().parse().ok()?;
     (bytes < UNLIMITED_FROM).then_some(bytes)
 }
 
@@ -36,10 +48,11 @@ enum Version {
 }
 
 impl Version {
-    /// Above `memory.high`, the kernel throttles a process so much that its peers would declare it dead.
+    /// Above `memory.high`, the kernel throttles a process so much that its peers would declare it dead. `memory.stat` also
+    /// has the limits of ancestors that a container cannot see, such as that of a task on ECS.
     fn limit_names(self) -> &'static [&'static str] {
         match self {
-            Self::V1 => &["memory.limit_in_bytes"],
+            Self::V1 => &["memory.limit_in_bytes", "memory.stat"],
             Self::V2 => &["memory.max", "memory.high"],
         }
     }
@@ -160,6 +173,16 @@ mod tests {
         let files = [("memory/memory.limit_in_bytes", "2000\n")];
         assert_eq!(limit(mounts, r"4:memory:/pods/a\x2db", &files), Some(2000));
         assert_eq!(limit(mounts, "4:memory:/pods/other", &files), None);
+    }
+
+    #[test]
+    fn version_1_tells_a_container_the_limit_of_a_group_above_its_mount() {
+        let mounts = "40 36 0:36 /ecs/task/container /sys/fs/cgroup/memory ro - cgroup cgroup rw,memory";
+        let files = [
+            ("memory/memory.limit_in_bytes", "9223372036854771712\n"),
+            ("memory/memory.stat", "cache 0\nhierarchical_memory_limit 2000\nhierarchical_memsw_limit 1000\n"),
+        ];
+        assert_eq!(limit(mounts, "4:memory:/ecs/task/container", &files), Some(2000));
     }
 
     #[test]
