@@ -608,8 +608,8 @@ fn is_keyed(database: u8, spec: &Spec, command: &Command) -> bool {
     }
 }
 
-/// Client libraries probe for these commands and work without them, so they are not counted as missing.
-const PROBES: [&str; 3] = ["CLIENT CAPA", "CLIENT MAINT_NOTIFICATIONS", "SENTINEL"];
+/// Client libraries and redis_exporter probe for these commands and work without them, so they are not counted as missing.
+const PROBES: [&str; 4] = ["CLIENT CAPA", "CLIENT MAINT_NOTIFICATIONS", "LATENCY", "SENTINEL"];
 
 /// Counts a command that is missing here.
 fn count_refused(name: &str) {
