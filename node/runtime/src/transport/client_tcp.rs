@@ -14,17 +14,22 @@ const KEEPALIVE_PROBES: u32 = 6;
 /// Linux applies it to keep-alive probes as well (tcp(7)), so it is their sum.
 #[cfg(target_os = "linux")]
 const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(45);
+/// The kernel takes no more output while so much waits for the client. It would otherwise keep 4 MiB for each client that does not
+/// read, and cgroup v2 charges that to the node. Unlike a smaller buffer, this does not limit the bytes in flight.
+pub const UNSENT_BYTES_MAX: usize = 128 << 10;
 
 /// Prepares a connection that was just accepted: short answers leave at once, and it ends if the client's machine vanishes.
 pub fn prepare(stream: &TcpStream) {
-    let set = || {
+    let set = || -> std::io::Result<()> {
         sockopt::set_tcp_nodelay(stream, true)?;
         #[cfg(target_os = "linux")]
         sockopt::set_tcp_user_timeout(stream, UNACKNOWLEDGED_MAX.as_millis() as u32)?;
+        #[cfg(target_os = "linux")]
+        socket2::SockRef::from(stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX as u32)?;
         sockopt::set_socket_keepalive(stream, true)?;
         sockopt::set_tcp_keepidle(stream, KEEPALIVE_IDLE)?;
         sockopt::set_tcp_keepintvl(stream, KEEPALIVE_INTERVAL)?;
-        sockopt::set_tcp_keepcnt(stream, KEEPALIVE_PROBES)
+        Ok(sockopt::set_tcp_keepcnt(stream, KEEPALIVE_PROBES)?)
     };
     if let Err(problem) = set() {
         // The client has gone already.
