@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+use swimring::StoreLimits;
+use swimring::system::{OperatingSystem, System};
 use swimring_runtime::options::given::{Given, Setting, Source};
 use swimring_runtime::options::meaning::Machine;
 use swimring_runtime::options::parsers::switch;
@@ -12,6 +14,7 @@ use swimring_runtime::options::table::ROWS;
 use swimring_runtime::options::text_file::read;
 use swimring_runtime::options::variables::nearest;
 use swimring_runtime::transport::certs::contains_token;
+use swimring_values::store::options::standalone_limits;
 use toml::de::{DeTable, DeValue};
 
 use super::node::{NodeArgs, dry_run, explain, given_by_environment};
@@ -164,10 +167,11 @@ pub(super) fn check_file(path: &Path) -> Result<ExitCode, Failure> {
 /// Prints each option of a node, and where its value comes from.
 pub(super) fn show(path: Option<&Path>) -> Result<ExitCode, Failure> {
     let Configuration { args, places } = Configuration::read(path)?;
+    let limits = standalone_limits(&args.options, OperatingSystem.memory_limit());
     for row in ROWS.iter() {
         let setting = args.given.setting(row.id);
         let Some(name) = row.field else { continue };
-        let Some(value) = shown_value(setting) else { continue };
+        let Some(value) = shown_value(setting, limits) else { continue };
         let source = match setting.source {
             Source::Default => "default",
             Source::File => &places[row.id],
@@ -179,9 +183,9 @@ pub(super) fn show(path: Option<&Path>) -> Result<ExitCode, Failure> {
     Ok(ExitCode::SUCCESS)
 }
 
-fn shown_value(Setting { row, texts, .. }: &Setting) -> Option<String> {
+fn shown_value(Setting { row, texts, .. }: &Setting, limits: StoreLimits) -> Option<String> {
     if texts.is_empty() {
-        return default_without_memory_limit(row.id);
+        return computed_default(row.id, limits);
     }
     let texts: Vec<_> = texts.iter().map(|text| text.to_string_lossy()).collect();
     // The user may have put a key or a token where its path belongs.
@@ -189,12 +193,12 @@ fn shown_value(Setting { row, texts, .. }: &Setting) -> Option<String> {
     Some(if is_secret { "(not shown)".into() } else { texts.join(", ") })
 }
 
-/// The defaults that a node computes when it starts. Under a memory limit they may be lower, which the node logs.
-fn default_without_memory_limit(id: &str) -> Option<String> {
-    let usual = swimring::StoreLimits::default();
+/// The defaults that a node computes from its budget.
+fn computed_default(id: &str, StoreLimits { entries_max, bytes_max }: StoreLimits) -> Option<String> {
     match id {
-        "max_entries" => Some(usual.entries_max.to_string()),
-        "max_memory" => Some(format!("{}GiB", usual.bytes_max >> 30)),
+        "max_entries" => Some(entries_max.to_string()),
+        "max_memory" if bytes_max.is_multiple_of(1 << 30) => Some(format!("{}GiB", bytes_max >> 30)),
+        "max_memory" => Some(format!("{}MiB", bytes_max >> 20)),
         _ => None,
     }
 }

@@ -10,6 +10,7 @@ mod init;
 mod journal;
 mod listeners;
 mod logging;
+mod memory_limit;
 mod passed_listeners;
 mod passwords;
 mod supervisor;
@@ -91,6 +92,7 @@ pub(super) fn run(mut flags: NodeFlags, unused: &[UnusedVariable]) -> Result<Exi
     #[cfg(feature = "otlp")]
     let _traces = traces::export().map_err(Failure::with(REFUSED))?;
     file_limit::raise();
+    allocator::refuse_huge_pages();
     let runtime = workers::runtime()?;
     let ended = runtime.block_on(serve(args, passed, unused, logging));
     // Do not wait for a DNS lookup that is still running.
@@ -180,6 +182,7 @@ async fn serve(
             node.close().await;
             return Err(failure);
         }
+        never = memory_limit::follow(&running.store, &args.options) => match never {},
         () = end_signals.received(1) => 1,
         () = wait_for_hangup(node, hangups, identity.noun()) => 1,
         () = departure.wanted.cancelled() => 2,

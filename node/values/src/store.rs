@@ -102,7 +102,6 @@ impl RefUnwindSafe for Store {}
 
 #[derive(Debug)]
 struct Shared {
-    limits: StoreLimits,
     copies: u8,
     settings: Lock<Settings>,
     held: Mutex<Held>,
@@ -137,6 +136,7 @@ struct Shared {
 
 #[derive(Debug, Default)]
 struct Settings {
+    limits: StoreLimits,
     eviction: Eviction,
     saving: Option<Arc<Saving>>,
     syncs: bool,
@@ -189,9 +189,8 @@ impl Store {
     /// A store with limits of its own, whose key-value service keeps `copies` of each value at other nodes: at most 2.
     pub fn new(limits: StoreLimits, copies: u8) -> Self {
         Self(Arc::new(Shared {
-            limits,
             copies,
-            settings: Lock::default(),
+            settings: Lock::new(Settings { limits, ..Settings::default() }),
             held: Mutex::default(),
             has_collections: AtomicBool::new(false),
             has_queues: AtomicBool::new(false),

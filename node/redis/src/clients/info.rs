@@ -44,6 +44,7 @@ pub(super) struct NodeInfo<'a> {
 #[derive(Default)]
 pub(super) struct StoreInfo {
     stored: StoredData,
+    peak_bytes: usize,
     eviction: Eviction,
     evicted: u64,
     saving: Option<SavingReport>,
@@ -53,6 +54,7 @@ impl StoreInfo {
     pub(super) fn of(store: &Store) -> Self {
         Self {
             stored: store.data(),
+            peak_bytes: store.peak_bytes(),
             eviction: store.eviction(),
             evicted: store.evicted(),
             saving: store.saving_report(),
@@ -82,6 +84,8 @@ pub(super) fn info(sections: &[String], about: &NodeInfo<'_>) -> Reply {
     let process = std::process::id();
     let days = seconds / 86_400;
     let used = human_bytes(bytes);
+    let peak_bytes = about.data.peak_bytes;
+    let peak = human_bytes(peak_bytes);
     let most = human_bytes(bytes_max);
     let uses = memory_lines(&about.memory);
     let role = if about.serves { "role:master\n" } else { "role:slave\nmaster_link_status:down\n" };
@@ -102,7 +106,7 @@ pub(super) fn info(sections: &[String], about: &NodeInfo<'_>) -> Reply {
             "Memory",
             format!(
                 "used_memory:{bytes}\nused_memory_human:{used}\n{uses}\
-                 used_memory_peak:{bytes}\nused_memory_peak_human:{used}\n\
+                 used_memory_peak:{peak_bytes}\nused_memory_peak_human:{peak}\n\
                  maxmemory:{bytes_max}\nmaxmemory_human:{most}\nmaxmemory_policy:{policy}\nnumber_of_cached_scripts:{}\n",
                 about.scripts
             ),

@@ -4,12 +4,18 @@ use swimring_membership::Instant;
 use swimring_proto::member_report::MemoryUse;
 
 use super::Replica;
-use super::stored::budget::Budget;
+use super::stored::budget::{Budget, Level};
 use super::stored::entries::StoreLimits;
 
 impl<W> Replica<W> {
     pub(crate) fn set_budget(&mut self, budget: Budget) {
         self.stored.entries.budget = budget;
+    }
+
+    pub(crate) fn resize(&mut self, budget: Budget, limits: StoreLimits) {
+        self.stored.config.limits = limits;
+        self.stored.entries.set_limits(limits);
+        self.stored.entries.budget.resize(budget);
     }
 
     /// See [`Budget::keep_room_for_takeover`].
@@ -49,16 +55,25 @@ impl<W> Replica<W> {
         }
     }
 
-    /// The limits, lowered to what fits into the budget if further values are like the present ones. Alerts and clients
-    /// compare the bytes of a store with this.
+    /// What other members compare the bytes of this store with, also to see whether a takeover would fit.
     pub(crate) fn effective_limits(&self) -> StoreLimits {
+        self.limits_within(self.stored.entries.budget.usual_limit())
+    }
+
+    /// Where the writes of clients stop now. Their alerts compare the bytes of a store with this.
+    pub(crate) fn limits_of_clients(&self) -> StoreLimits {
+        self.limits_within(self.stored.entries.budget.limit(Level::Clients))
+    }
+
+    /// The limits, lowered to what fits into so much memory if further values are like the present ones.
+    fn limits_within(&self, memory: usize) -> StoreLimits {
         let entries = &self.stored.entries;
         let limits = entries.limits();
         if entries.budget.bytes().is_none() {
             return limits;
         }
         let values = entries.sums.values;
-        let memory_max = entries.budget.usual_limit().saturating_sub(entries.sums.tombstones.memory);
+        let memory_max = memory.saturating_sub(entries.sums.tombstones.memory);
         // The first few values say little about the others.
         let assumed = memory_max.saturating_sub(values.memory) / 8;
         let payload_share = (values.bytes + assumed) as f64 / (values.memory + assumed).max(1) as f64;

@@ -64,7 +64,7 @@ impl Store {
     /// The limits.
     #[doc(hidden)]
     pub fn limits(&self) -> StoreLimits {
-        self.0.limits
+        self.settings().limits
     }
 
     /// Whether this node has once served all keys that it owns, and made all copies.
@@ -113,9 +113,15 @@ impl Store {
         (keys, None)
     }
 
+    /// The most bytes of keys and values that the store has had.
+    #[doc(hidden)]
+    pub fn peak_bytes(&self) -> usize {
+        self.with(|replica| replica.entries().sums.peak_bytes).unwrap_or(0)
+    }
+
     /// How much the store keeps, how much it may, and what still moves.
     pub fn data(&self) -> StoredData {
-        let limits = self.with(Replica::effective_limits).unwrap_or(self.limits());
+        let limits = self.with(Replica::limits_of_clients).unwrap_or(self.limits());
         let progress = self.progress();
         StoredData {
             entries: self.len(),

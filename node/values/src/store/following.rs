@@ -71,6 +71,7 @@ impl Store {
             (Some(_), true) => SavePolicy::Synced,
         };
         let chosen = Chosen::of(view);
+        let limits = self.limits();
         let budget = self.settings().budget;
         let takeover_growth = budget.map(|_| self.takeover_growth(view.me().node, chosen.as_deref()));
         let saves_patches = cluster.has_patches() && !self.settings().saves_whole_values;
@@ -103,7 +104,7 @@ impl Store {
                 me: view.me().node,
                 process_id: view.me().life,
                 layout,
-                limits: self.0.limits,
+                limits,
                 message_bytes_max,
                 seed: clock.as_ref().map_or_else(|| OperatingSystem.seed(), |clock| clock.system().seed()),
                 allocate: content,

@@ -54,6 +54,13 @@ impl Store {
         self
     }
 
+    /// Gives a running store another budget. A smaller one drops nothing by itself: the store is then full.
+    pub(super) fn resize(&self, budget: Budget, limits: StoreLimits) {
+        self.settings().budget = Some(budget);
+        self.settings().limits = limits;
+        self.change(|replica| replica.resize(budget, limits));
+    }
+
     #[doc(hidden)]
     pub fn client_memory(&self) -> Arc<ClientMemory> {
         Arc::clone(&self.0.clients)

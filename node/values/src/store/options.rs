@@ -13,9 +13,39 @@ use crate::replica::stored::entries::{Eviction, StoreLimits};
 /// The store of `swimring node`, which has its process to itself.
 pub fn standalone_store(options: &NodeOptions, eviction: Eviction, memory_limit: Option<u64>) -> Store {
     let of_cgroup = memory_limit.map(|limit| usize::try_from(limit).unwrap_or(usize::MAX));
-    match options.memory.or(of_cgroup) {
-        Some(bytes) => store_within(Budget::of_process(bytes), options, eviction, of_cgroup),
-        None => store(options, eviction, None),
+    if let Some(budget) = standalone_budget(options, memory_limit) {
+        return store_within(budget, options, eviction, of_cgroup);
+    }
+    tracing::info!(
+        "this node has no memory budget, because it sees no limit of a cgroup: set --memory if its memory is limited"
+    );
+    store(options, eviction, None)
+}
+
+/// The limits that [`standalone_store`] would have.
+pub fn standalone_limits(options: &NodeOptions, memory_limit: Option<u64>) -> StoreLimits {
+    let widest = standalone_budget(options, memory_limit).map(limits_within).unwrap_or_default();
+    configured_limits(options, widest)
+}
+
+/// Gives a [`standalone_store`] the budget of a cgroup whose limit has changed, unless `--memory` is set.
+pub fn follow_memory_limit(store: &Store, options: &NodeOptions, memory_limit: u64) {
+    let memory_limit = Some(memory_limit);
+    if let Some(budget) = standalone_budget(options, memory_limit).filter(|_| options.memory.is_none()) {
+        tracing::info!(memory = budget.bytes().map(readable), "the memory budget follows the new limit of the cgroup");
+        store.resize(budget, standalone_limits(options, memory_limit));
+    }
+}
+
+fn standalone_budget(options: &NodeOptions, memory_limit: Option<u64>) -> Option<Budget> {
+    let of_cgroup = memory_limit.map(|limit| usize::try_from(limit).unwrap_or(usize::MAX));
+    options.memory.or(of_cgroup).map(Budget::of_process)
+}
+
+fn configured_limits(options: &NodeOptions, defaults: StoreLimits) -> StoreLimits {
+    StoreLimits {
+        entries_max: options.max_entries.unwrap_or(defaults.entries_max),
+        bytes_max: options.max_memory.unwrap_or(defaults.bytes_max),
     }
 }
 
@@ -37,12 +67,7 @@ fn store_within(budget: Budget, options: &NodeOptions, eviction: Eviction, of_cg
         None if budget.is_too_small() => tracing::warn!(memory, "the program alone can take 64 MiB: raise --memory"),
         None => tracing::info!(memory, "this node has a memory budget"),
     }
-    let widest = limits_within(budget);
-    let limits = StoreLimits {
-        entries_max: options.max_entries.unwrap_or(widest.entries_max),
-        bytes_max: options.max_memory.unwrap_or(widest.bytes_max),
-    };
-    configured(limits, options, eviction).within(budget)
+    configured(configured_limits(options, limits_within(budget)), options, eviction).within(budget)
 }
 
 fn configured(limits: StoreLimits, options: &NodeOptions, eviction: Eviction) -> Store {

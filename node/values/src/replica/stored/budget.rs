@@ -125,6 +125,11 @@ impl Budget {
         }
     }
 
+    /// Takes the size of another budget, and keeps what it has noted.
+    pub(crate) fn resize(&mut self, Self { bytes, covers_process, .. }: Self) {
+        *self = Self { bytes, covers_process, ..*self };
+    }
+
     pub(crate) fn keep_room_for_takeover(&mut self, growth: f64) {
         self.takeover_growth = growth;
     }

@@ -317,6 +317,10 @@ impl Entries {
         self.limits
     }
 
+    pub(crate) fn set_limits(&mut self, limits: StoreLimits) {
+        self.limits = limits;
+    }
+
     /// How many bytes the keys and their values take.
     pub fn bytes(&self) -> usize {
         self.sums.values.bytes
@@ -503,9 +507,10 @@ impl Entries {
     /// Puts an entry in the place of another one with its key.
     fn swap(&mut self, group: usize, at: usize, mut entry: Entry) {
         entry.used = self.uses.tick().into();
-        self.sums.count(&entry, 1);
-        let replaced = std::mem::replace(&mut self.groups[group].entries[at], entry);
-        self.sums.count(&replaced, -1);
+        let held = &mut self.groups[group].entries[at];
+        self.sums.count(held, -1);
+        *held = entry;
+        self.sums.count(held, 1);
         self.note_change(group, at);
     }
 

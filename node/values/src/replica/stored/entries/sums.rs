@@ -71,6 +71,8 @@ pub(crate) struct Sum {
 #[derive(Debug, Default)]
 pub(crate) struct Sums {
     pub(crate) values: Sum,
+    /// The most bytes that the values have had.
+    pub(crate) peak_bytes: usize,
     /// Receipts are tombstones too.
     pub(crate) tombstones: Sum,
     /// Of the tombstones that are no receipts.
@@ -92,6 +94,7 @@ impl Sums {
         sum.bytes = sum.bytes.wrapping_add_signed(by * entry.bytes() as isize);
         let memory = entry.memory();
         sum.memory = sum.memory.wrapping_add_signed(by * memory as isize);
+        self.peak_bytes = self.peak_bytes.max(self.values.bytes);
         if entry.is_deleted && !is_receipt(entry) {
             self.deletion_memory = self.deletion_memory.wrapping_add_signed(by * memory as isize);
         }
