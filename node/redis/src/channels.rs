@@ -1,8 +1,6 @@
 //! Pub/sub at one node: which clients have subscribed to which channels, and the messages that wait for them.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
-use std::sync::atomic::Ordering::Relaxed;
 
 use serde::{Deserialize, Serialize};
 use swimring_membership::codec::{self, Blob, Slice};
@@ -11,26 +9,23 @@ use swimring_membership::{Instance, NodeId};
 use swimring_runtime::lock::Lock;
 use swimring_runtime::service::{Entry, Request, ServiceError, handler};
 use swimring_values::encode;
-use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
-use tokio_util::sync::CancellationToken;
+use swimring_values::store::pool::Pool;
 
+use self::inbox::{Backlog, Subscriber, give_up_slowest};
+pub(crate) use self::inbox::{Delivery, Inbox};
 pub(crate) use self::interest::Bucket;
 use self::interest::{Audiences, Interest};
 pub(crate) use self::sending::Message;
 use self::sending::QueuedMessage;
 use crate::commands::glob::Pattern;
 use crate::commands::outbox::Outbox;
-use crate::commands::reply::Reply;
 
+mod inbox;
 pub(super) mod interest;
 mod sending;
 
 /// The service through which nodes tell each other of messages. It runs at every member.
 pub(crate) const SERVICE: &str = "swimring.redis.channels";
-/// Most bytes that wait for a client. One that reads too slowly is disconnected.
-const WAITING_BYTES_MAX: usize = 32 << 20;
-/// What a waiting message costs besides its text.
-const MESSAGE_BYTES: usize = 128;
 
 /// What a client can subscribe to.
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
@@ -67,6 +62,7 @@ pub(crate) struct PubSubResponse {
 #[derive(Debug, Default)]
 pub(crate) struct Channels {
     subscriptions: Lock<Subscriptions>,
+    backlog: Arc<Backlog>,
     outboxes: Lock<Outboxes>,
     interest: Lock<Interest>,
     audiences: Lock<Audiences>,
@@ -86,42 +82,11 @@ struct Subscribers {
     clients: OrderedMap<u64, Subscriber>,
 }
 
-/// Where the messages for a client go.
-#[derive(Clone, Debug)]
-struct Subscriber {
-    messages: UnboundedSender<Arc<Reply>>,
-    /// The bytes of the messages that wait.
-    waiting: Arc<AtomicUsize>,
-    is_slow: CancellationToken,
-}
-
-/// The messages for one client.
-#[derive(Debug)]
-pub(crate) struct Inbox {
-    subscriber: Subscriber,
-    messages: UnboundedReceiver<Arc<Reply>>,
-}
-
-impl Inbox {
-    pub(crate) fn new() -> Self {
-        let (sender, messages) = unbounded_channel();
-        let subscriber = Subscriber { messages: sender, waiting: Arc::default(), is_slow: CancellationToken::new() };
-        Self { subscriber, messages }
-    }
-
-    /// Waits for the next message. `None`: the client reads too slowly, and has lost messages.
-    pub(crate) async fn next(&mut self) -> Option<Arc<Reply>> {
-        let message = self.subscriber.is_slow.run_until_cancelled(self.messages.recv()).await??;
-        self.subscriber.waiting.fetch_sub(cost(&message), Relaxed);
-        Some(message)
-    }
-}
-
-fn cost(message: &Reply) -> usize {
-    MESSAGE_BYTES + message.bytes()
-}
-
 impl Channels {
+    pub(crate) fn within(pool: &Pool) -> Self {
+        Self { backlog: Arc::new(Backlog::within(pool)), ..Self::default() }
+    }
+
     /// Other members may hold its messages back until it is [announced](Self::announce).
     pub(crate) fn subscribe(&self, client: u64, inbox: &Inbox, kind: Kind, name: &[u8], bucket: Bucket) {
         let pattern = || (kind == Kind::Pattern).then(|| Pattern::new(name));
@@ -148,21 +113,18 @@ impl Channels {
     /// Gives a message to the clients of this node. Returns how many get it.
     fn deliver(&self, kind: Kind, name: &[u8], text: &[u8]) -> u64 {
         let mut receivers = 0;
-        for (pattern, clients) in audience(&self.subscriptions.lock(), kind, name) {
-            let words = match (pattern, kind) {
-                (Some(pattern), _) => vec![&b"pmessage"[..], pattern, name, text],
-                (None, Kind::Shard) => vec![b"smessage", name, text],
-                (None, _) => vec![b"message", name, text],
+        let subscriptions = self.subscriptions.lock();
+        for (pattern, clients) in audience(&subscriptions, kind, name) {
+            let words: &[&[u8]] = match (pattern, kind) {
+                (Some(pattern), _) => &[b"pmessage", pattern, name, text],
+                (None, Kind::Shard) => &[b"smessage", name, text],
+                (None, _) => &[b"message", name, text],
             };
-            let message = Arc::new(Reply::Push(words.into_iter().map(Reply::text).collect()));
-            for client in clients.values() {
-                let cost = cost(&message);
-                if client.waiting.fetch_add(cost, Relaxed) + cost > WAITING_BYTES_MAX {
-                    client.is_slow.cancel();
-                } else if client.messages.send(Arc::clone(&message)).is_ok() {
-                    receivers += 1;
-                }
+            let message = Delivery::new(&self.backlog, words);
+            if self.backlog.is_too_long() {
+                give_up_slowest(Vec::from_iter(subscriptions.values().flat_map(|of| of.clients.values())).into_iter());
             }
+            receivers += clients.values().filter(|client| client.send(&message)).count() as u64;
         }
         receivers
     }
@@ -234,7 +196,9 @@ pub(crate) fn service(channels: Arc<Channels>) -> Entry {
 #[cfg(test)]
 mod tests {
     use swimring_ring::KeyHash;
+    use swimring_values::store::Store;
 
+    use super::inbox::WAITING_BYTES_MAX;
     use super::*;
 
     /// Nodes of all later releases have to read these.
@@ -269,5 +233,24 @@ mod tests {
         assert!(slow.next().await.is_none());
         channels.unsubscribe(1, Kind::Channel, b"c");
         assert_eq!(channels.subscriptions.lock().len(), 1);
+    }
+
+    #[tokio::test]
+    async fn the_subscribers_of_a_node_share_one_limit_in_which_a_message_counts_once() {
+        let channels = Channels::within(&Store::with_memory(1 << 20).client_memory().pool);
+        let subscribe = |client, name: &[u8]| {
+            let inbox = Inbox::new();
+            channels.subscribe(client, &inbox, Kind::Channel, name, Bucket::of(Kind::Channel, KeyHash(1)));
+            inbox
+        };
+        let mut crowd = Vec::from_iter((0..20).map(|client| subscribe(client, b"crowd")));
+        let mut lone = subscribe(20, b"lone");
+        let text = vec![0; WAITING_BYTES_MAX / 4];
+        for _ in 0..3 {
+            assert_eq!(channels.deliver(Kind::Channel, b"crowd", &text), 20);
+        }
+        assert_eq!(channels.deliver(Kind::Channel, b"lone", &text), 1);
+        assert!(crowd[0].next().await.is_none() && crowd[19].next().await.is_none());
+        assert!(lone.next().await.is_some());
     }
 }

@@ -10,12 +10,12 @@ use swimring_runtime::telemetry;
 use swimring_runtime::telemetry::log_dedup::Once;
 use swimring_runtime::transport::client_tcp;
 use swimring_runtime::transport::client_tls::{Acceptor, HandshakeError, ServerCertificate};
+use swimring_values::store::pool;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Mutex, Semaphore};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use self::buffers::Buffers;
 pub use self::direct::DirectClient;
 use self::list::{Clients, Stage};
 pub use self::passwords::Passwords;
@@ -39,6 +39,7 @@ mod keyed;
 mod list;
 pub(super) mod listing;
 mod nodes;
+mod output;
 mod pacing;
 mod passwords;
 mod pipeline;
@@ -132,7 +133,6 @@ struct Shared {
     log_dedup: Once,
     /// One permit for each connected client.
     permits: Arc<Semaphore>,
-    buffers: Arc<Buffers>,
     /// Whether clients have asked to be told when the node stops.
     has_move_listeners: AtomicBool,
     /// Cancelled when handshakes have to end, because all connections are closed.
@@ -142,7 +142,6 @@ struct Shared {
 impl Shared {
     fn new(redis: Redis, passwords: Option<Passwords>) -> Arc<Self> {
         Arc::new(Self {
-            buffers: Arc::new(redis.store().map(Buffers::of).unwrap_or_default()),
             clients: redis.common.client_lists.add(),
             redis,
             passwords,
@@ -248,7 +247,8 @@ async fn admit_tls(stream: TcpStream, address: SocketAddr, tls: Arc<Tls>, shared
 }
 
 async fn serve_client(stream: impl Stream, shared: &Arc<Shared>) {
-    let client = shared.clients.add(stream.socket().tcp());
+    let replies = shared.redis.common.memory.pool.permit(pool::Stage::Replies);
+    let client = shared.clients.add(stream.socket().tcp(), replies);
     let id = client.id;
     let mut session = Session::new(Arc::clone(shared), client);
     connection::serve(stream, &mut session).await;

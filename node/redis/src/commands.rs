@@ -19,6 +19,7 @@ pub mod pattern;
 pub(crate) mod refusal;
 pub mod renames;
 pub mod reply;
+pub(crate) mod reply_size;
 pub mod run;
 mod sets;
 mod sorted_sets;

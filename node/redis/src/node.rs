@@ -7,12 +7,12 @@ use swimring_values::node::Values;
 use swimring_values::store::Store;
 use swimring_values::watches::Subject;
 
-use crate::channels;
+use crate::channels::{self, Channels};
 use crate::clients::context::Common;
 pub use crate::clients::context::Redis;
 use crate::clients::{listing, renames};
 use crate::owner::waiting::{self, Waiter};
-use crate::owner::{key_listing, keyspace, known_scripts, service};
+use crate::owner::{Resources, key_listing, keyspace, known_scripts, service};
 use crate::transfer::{export, import};
 use crate::wire::{self, parcels};
 
@@ -22,7 +22,9 @@ pub struct RedisSetup(Common);
 impl RedisSetup {
     /// Adds the services that other nodes call for their clients.
     pub fn prepare(node: &mut Prepared, store: Option<&Store>) -> Self {
-        let common = Common::default();
+        let memory = store.map(Store::client_memory).unwrap_or_default();
+        let resources = Resources { channels: Arc::new(Channels::within(&memory.pool)), ..Resources::default() };
+        let common = Common { resources, memory, ..Common::default() };
         let resources = &common.resources;
         node.add_service(channels::SERVICE, channels::service(Arc::clone(&resources.channels)));
         node.add_service(known_scripts::SERVICE, known_scripts::service(Arc::clone(&resources.scripts)));

@@ -30,6 +30,7 @@ mod old_copies;
 mod pair;
 mod panics;
 mod patches;
+mod pool;
 mod random_faults;
 mod reasons;
 mod receipts;

@@ -13,7 +13,7 @@ use crate::Stores;
 use crate::majority::SECOND;
 
 const BUDGET: usize = 512 << 10;
-const MODES: [fn(Builder) -> Builder; 2] = [|builder| builder, |builder| builder.majority(3)];
+pub(super) const MODES: [fn(Builder) -> Builder; 2] = [|builder| builder, |builder| builder.majority(3)];
 
 fn budgeted() -> Store {
     Store::with_memory(BUDGET)
@@ -23,18 +23,18 @@ fn cache() -> Store {
     budgeted().evicting(Eviction::VolatileLru)
 }
 
-struct Client {
-    connection: Connection,
+pub(super) struct Client {
+    pub(super) connection: Connection,
     _port: RedisPort,
 }
 
 impl Client {
-    fn of(sim: &Sim, node: usize) -> Self {
+    pub(super) fn of(sim: &Sim, node: usize) -> Self {
         let port = RedisPort::open(&sim.node(node));
         Self { connection: port.connect().expect("the port is open"), _port: port }
     }
 
-    async fn pipeline(&mut self, commands: &[&[&str]]) -> Vec<Reply> {
+    pub(super) async fn pipeline(&mut self, commands: &[&[&str]]) -> Vec<Reply> {
         self.connection.send(commands).await.expect("the connection is open");
         let mut replies = Vec::new();
         for _ in commands {
@@ -43,11 +43,11 @@ impl Client {
         replies
     }
 
-    async fn run(&mut self, command: &[&str]) -> Reply {
+    pub(super) async fn run(&mut self, command: &[&str]) -> Reply {
         self.pipeline(&[command]).await.remove(0)
     }
 
-    async fn transaction(&mut self, commands: &[&[&str]]) -> Reply {
+    pub(super) async fn transaction(&mut self, commands: &[&[&str]]) -> Reply {
         let replies = self.pipeline(&[&[&["MULTI"][..]], commands, &[&["EXEC"]]].concat()).await;
         replies.into_iter().next_back().expect("EXEC has a reply")
     }
@@ -79,7 +79,7 @@ impl Client {
     }
 }
 
-fn has_code(reply: &Reply, code: &str) -> bool {
+pub(super) fn has_code(reply: &Reply, code: &str) -> bool {
     matches!(reply, Reply::Error(text) if text.starts_with(code))
 }
 

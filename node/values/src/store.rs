@@ -53,6 +53,8 @@ mod memory;
 mod operations;
 #[doc(hidden)]
 pub mod options;
+#[doc(hidden)]
+pub mod pool;
 mod prefill;
 mod rebalancing;
 mod reserving;

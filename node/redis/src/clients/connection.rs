@@ -5,7 +5,7 @@ use std::future::poll_fn;
 use std::pin::pin;
 use std::time::Duration;
 
-use bytes::BytesMut;
+use bytes::{Buf, BytesMut};
 use futures_util::FutureExt;
 use futures_util::future::select;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -14,9 +14,10 @@ use tokio::task::yield_now;
 use tokio::time::Instant;
 
 use super::backlog::{self, Sent};
-use super::buffers::{self, Received, Share};
+use super::buffers::{self, Received, SHORT_INPUT_BYTES, Share};
 use super::calling::final_reply;
 use super::list::Stage;
+use super::output::Output;
 use super::pacing::{self, SHORT_WEIGHT_MAX};
 use super::session::{Event, Session};
 use super::stream::{Socket, Stream, WRITE_TIMEOUT};
@@ -48,8 +49,6 @@ const BUFFER_BYTES: usize = 4 << 10;
 const PIPELINE_READ_BYTES: usize = 64 << 10;
 /// About how much memory a command takes for each of its arguments while it runs.
 const ARGUMENT_BYTES: usize = 192;
-/// A connection that has had a longer input gets a new buffer when it is idle.
-const KEPT_INPUT_BYTES_MAX: usize = 16 << 10;
 
 struct Connection<'a, S> {
     stream: S,
@@ -62,7 +61,7 @@ struct Connection<'a, S> {
     commands: VecDeque<Command>,
     /// Why the input after `commands` cannot be parsed.
     malformed: Option<Malformed>,
-    output: Vec<u8>,
+    output: Output,
     share: Share,
     /// Stays set after `RESET`, whose answer may follow long ones.
     has_logged_in: bool,
@@ -81,7 +80,7 @@ pub(super) async fn serve(stream: impl Stream, session: &mut Session) {
         input_peak: 0,
         commands: VecDeque::new(),
         malformed: None,
-        output: Vec::new(),
+        output: Output::default(),
         has_logged_in: false,
         prefers_input: false,
     };
@@ -97,7 +96,7 @@ impl<S: Stream> Connection<'_, S> {
             // The commands before malformed input still run.
             let malformed = if self.has_commands() { None } else { self.malformed };
             if let Some(malformed) = malformed {
-                Reply::error(malformed).write(false, &mut self.output);
+                self.output.push(Reply::error(malformed), false);
             }
             if self.session.has_failed_write() && !self.expects_more() {
                 self.session.forget_failed_write();
@@ -110,10 +109,13 @@ impl<S: Stream> Connection<'_, S> {
             match self.send().await {
                 Sent::All => {}
                 Sent::Overflowed => {
-                    Reply::error(backlog::OVERFLOWED).write(false, &mut self.output);
+                    self.output.push(Reply::error(backlog::OVERFLOWED), false);
                     return Box::pin(self.finish(true)).await;
                 }
                 Sent::NoRoom | Sent::Failed => return,
+            }
+            if has_run {
+                self.release_commands();
             }
             let has_unseen_input = self.input.len() > seen_bytes || has_run && !self.input.is_empty();
             let has_more = self.has_commands() || has_unseen_input;
@@ -127,6 +129,20 @@ impl<S: Stream> Connection<'_, S> {
 
     fn has_commands(&self) -> bool {
         !self.commands.is_empty() || self.session.has_commands()
+    }
+
+    /// A blocked client keeps no permit, because it would hold up others for as long as it waits.
+    fn release_commands(&self) {
+        if self.session.is_blocked() {
+            self.share.keep_only(0);
+        } else if !self.has_commands() {
+            self.share.keep_only(self.taken_bytes() + self.input.len());
+        }
+    }
+
+    /// Of the commands that have left the input, and cannot run yet.
+    fn taken_bytes(&self) -> usize {
+        self.parser.parsed_bytes() + self.session.queued_bytes()
     }
 
     /// Runs a blocking command. Reads meanwhile, because only that shows when the client goes.
@@ -149,7 +165,7 @@ impl<S: Stream> Connection<'_, S> {
             reply = &mut blocked => reply,
         };
         if let Some(reply) = reply {
-            reply.write(is_resp3, &mut self.output);
+            self.output.push(reply, is_resp3);
         }
     }
 
@@ -166,9 +182,6 @@ impl<S: Stream> Connection<'_, S> {
             self.take_commands();
         }
         let has_commands = self.has_commands();
-        if has_commands {
-            self.share.end_turn();
-        }
         if is_new
             && self.commands.len() == 1
             && let Some(reply) = self.session.run_single(&self.commands[0]).await
@@ -218,7 +231,7 @@ impl<S: Stream> Connection<'_, S> {
     /// Reads what has arrived, if the memory budget has room for it besides `taken_bytes`. Returns whether there was something.
     fn read_more(&mut self, taken_bytes: usize) -> bool {
         let is_long = self.parser.announced_bytes() > PIPELINE_READ_BYTES;
-        if is_long || !self.share.admit_pipeline(taken_bytes + 2 * PIPELINE_READ_BYTES) {
+        if is_long || !self.share.commands.try_reserve(taken_bytes + 2 * PIPELINE_READ_BYTES) {
             return false;
         }
         let before = self.input.len();
@@ -236,7 +249,7 @@ impl<S: Stream> Connection<'_, S> {
             // A client that was told goes by itself.
             _ if self.session.expects_notice() => {
                 if let Some(notice) = self.session.take_notice() {
-                    notice.write(true, &mut self.output);
+                    self.output.push(notice, true);
                 }
                 false
             }
@@ -259,14 +272,13 @@ impl<S: Stream> Connection<'_, S> {
 
     /// Sends the output, and clears it.
     async fn send(&mut self) -> Sent {
-        let mut rest = &self.output[..];
-        let sent = if rest.is_empty() || self.stream.send_now(&mut rest) {
+        let sent = if !self.output.has_remaining() || self.stream.send_now(&mut self.output) {
             Sent::All
         } else if self.has_logged_in {
             tokio::select! {
                 biased;
-                sent = Box::pin(self.share.send(&mut self.stream, rest, &mut self.input)) => sent,
-                () = self.session.killed() => Sent::Failed,
+                sent = Box::pin(self.share.send(&mut self.stream, &mut self.output, self.session.replies(), &mut self.input)) => sent,
+                () = self.session.killed_or_too_slow() => Sent::Failed,
             }
         } else {
             // Answers before the login are short. A client that does not read them gets no backlog.
@@ -276,14 +288,14 @@ impl<S: Stream> Connection<'_, S> {
             self.session.warn_of_backlog();
         }
         self.output.clear();
-        self.output.shrink_to(BUFFER_BYTES);
+        self.session.replies().set(0);
         sent
     }
 
     /// Sends the last output, and closes the connection. `is_still_sending`: the client reads only after it has sent much more.
     async fn finish(&mut self, is_still_sending: bool) {
         self.stream.socket().send_with_end();
-        if self.output.is_empty() || matches!(self.send().await, Sent::NoRoom | Sent::Failed) {
+        if !self.output.has_remaining() || matches!(self.send().await, Sent::NoRoom | Sent::Failed) {
             return;
         }
         if is_still_sending {
@@ -297,25 +309,26 @@ impl<S: Stream> Connection<'_, S> {
     async fn refuse_command(&mut self) {
         self.parser = Parser::default();
         self.input = BytesMut::new();
-        self.share.set(0);
-        self.share.end_turn();
-        Reply::Error(buffers::NO_ROOM.into()).write(false, &mut self.output);
+        self.session.abandon_transaction();
+        self.share.keep_only(0);
+        self.output.push(Reply::Error(buffers::NO_ROOM.into()), false);
         self.finish(true).await;
     }
 
     /// Waits for input or an event.
     async fn wait_for_input(&mut self, stage: Stage) -> Received {
-        let is_long = self.parser.announced_bytes() > KEPT_INPUT_BYTES_MAX;
-        if !is_long && self.input_peak > KEPT_INPUT_BYTES_MAX && self.input.len() <= BUFFER_BYTES {
+        let taken_bytes = self.taken_bytes();
+        let is_arriving = self.parser.announced_bytes() > SHORT_INPUT_BYTES;
+        if !is_arriving && self.input_peak > SHORT_INPUT_BYTES && self.input.len() <= BUFFER_BYTES {
             self.input = BytesMut::from(&self.input[..]);
             self.input_peak = 0;
             self.commands.shrink_to(1);
         }
         let read = async {
-            if is_long {
-                return Box::pin(self.share.read(&mut self.stream, &mut self.input, self.parser.parsed_bytes())).await;
+            if is_arriving || taken_bytes > SHORT_INPUT_BYTES {
+                return Box::pin(self.share.read(&mut self.stream, &mut self.input, taken_bytes)).await;
             }
-            self.share.set(0);
+            self.share.keep_only(0);
             self.input.reserve(BUFFER_BYTES);
             Received::of(self.stream.read_buf(&mut self.input).await)
         };
@@ -333,7 +346,7 @@ impl<S: Stream> Connection<'_, S> {
         match wakening {
             Wakening::Input(received) => received,
             Wakening::Event(Event::Message(message)) => {
-                message.write(self.session.is_resp3(), &mut self.output);
+                self.output.push_message(message, self.session.is_resp3());
                 Received::More
             }
             Wakening::Event(Event::Stage) => Received::More,
@@ -378,7 +391,7 @@ async fn shut_down(stream: &mut impl Stream) -> bool {
 }
 
 /// Runs commands, and appends their answers.
-async fn answer(session: &mut Session, socket: Socket<'_>, commands: &mut VecDeque<Command>, output: &mut Vec<u8>) {
+async fn answer(session: &mut Session, socket: Socket<'_>, commands: &mut VecDeque<Command>, output: &mut Output) {
     // A deep pipeline yields to other clients, although its input never runs out.
     for _ in 1..commands.len() {
         consume_budget().await;
@@ -400,12 +413,12 @@ async fn answer(session: &mut Session, socket: Socket<'_>, commands: &mut VecDeq
 }
 
 /// A client that is sent away gets no errors for this node's state. Libraries repeat a command only after a lost connection.
-fn write_replies(session: &Session, answers: impl IntoIterator<Item = Answer>, output: &mut Vec<u8>) {
+fn write_replies(session: &Session, answers: impl IntoIterator<Item = Answer>, output: &mut Output) {
     for answer in answers {
         if answer.refusal().is_some() && session.is_dismissed() {
             return;
         }
-        final_reply(answer).write(session.is_resp3(), output);
+        output.push(final_reply(answer), session.is_resp3());
     }
 }
 

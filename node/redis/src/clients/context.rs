@@ -5,7 +5,7 @@ use std::sync::Arc;
 use swimring_runtime::calls::Calls;
 use swimring_runtime::host::Host;
 use swimring_values::node::Values;
-use swimring_values::store::Store;
+use swimring_values::store::{ClientMemory, Store};
 use swimring_values::watches::Streams;
 
 use super::keyed::Releases;
@@ -22,6 +22,7 @@ use crate::owner::waiting::Waiter;
 #[derive(Default)]
 pub(crate) struct Common {
     pub(crate) resources: Resources,
+    pub(crate) memory: Arc<ClientMemory>,
     /// The commands that wait for a call to their owner.
     pub(crate) sharing: Sharing,
     pub(crate) client_lists: Arc<ClientLists>,

@@ -67,7 +67,10 @@ impl DirectClient {
     pub async fn subscribe(&self, id: u64, channel: &str) -> Result<BoxStream<'static, Arc<Reply>>, Reply> {
         let mut subscriptions = Subscriptions::new(self.0.clone(), id);
         subscriptions.change("SUBSCRIBE", &words(&[channel])).await.map_err(Answer::into_reply)?;
-        let next = async |mut subscriptions: Subscriptions| Some((subscriptions.next().await?, subscriptions));
+        let next = async |mut subscriptions: Subscriptions| {
+            let message = subscriptions.next().await?;
+            Some((Arc::new(message.into_reply()), subscriptions))
+        };
         Ok(Box::pin(unfold(subscriptions, next)))
     }
 

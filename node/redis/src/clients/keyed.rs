@@ -1,6 +1,7 @@
 //! Splits commands by key, sends each part to the owner of the key until it has a reply, and joins the replies.
 
 use std::time::Duration;
+use std::vec;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -12,6 +13,7 @@ use swimring_runtime::host::CALL_TIMEOUT;
 use swimring_values::replica::stored::receipts::{KEPT_ANSWER_BYTES_MAX, REPEATED_FOR};
 use swimring_values::store::{Copied, Store};
 
+use self::allowance::Allowances;
 pub(super) use self::batches::Part;
 use self::batches::{OwnerBatch, group_by_owner};
 use self::releasing::LongReply;
@@ -32,9 +34,10 @@ use crate::commands::split::{self, Command, Join, split};
 use crate::commands::table::{self, Definition, Family, READ_MEMORY, READ_VERSION, count_keys};
 use crate::owner::service::run_now;
 use crate::owner::signals;
-use crate::wire::Ticket;
 use crate::wire::delays::DELAY_FROM;
+use crate::wire::{SHORT_REPLY_BYTES, Ticket};
 
+mod allowance;
 mod batches;
 mod releasing;
 
@@ -168,6 +171,7 @@ struct Progress<'a> {
     answer_bytes: usize,
     /// Beyond this, the further parts do not run.
     answer_bytes_max: usize,
+    allowances: Allowances<'a>,
     /// The parts that have to be sent, or sent again.
     left: Vec<Part<'a>>,
     /// Whether all parts were tried once. Keys that their owner does not serve yet then wait in a call of their own.
@@ -237,7 +241,9 @@ async fn run_once(
     parts.sort_by_key(|part| part.key_hash);
     let _ids = plan_repetitions(origin, &mut parts);
     let mut progress = Progress::new(origin, watched, parts, bytes_max);
-    progress.run().await?;
+    let ran = progress.run().await;
+    progress.allowances.end(progress.answer_bytes);
+    ran?;
     releasing::release(origin, progress.long_replies);
     Ok(progress.answers)
 }
@@ -295,19 +301,20 @@ pub(super) async fn run_single(
         drop(view);
         let replies = sharing::ask_one(redis, Route { owner, database, is_read }, command).await;
         return match replies {
-            Ok(mut replies) => replies.pop()?,
+            Ok(mut replies) => replies.pop()?.filter(|answer| answer.needed_bytes().is_none()),
             Err(failure) if is_read && failure.is_transient() && is_repeated() => None,
             Err(failure) => Some(failure.answer),
         };
     }
     let store = redis.store().filter(|_| redis.calls().is_confirmed_now(&view))?;
-    let (mut replies, copied) = run_now(store, redis.calls(), database, &[(key_hash, command)]);
+    let (mut replies, copied) =
+        run_now(store, redis.calls(), database, &[(key_hash, command)], Some(SHORT_REPLY_BYTES));
     if !copied.exist()
         && let Err(error) = Box::pin(wait(redis, vec![copied])).await
     {
         return (!is_lost(&error) && !is_repeated()).then_some(error);
     }
-    replies.pop()?
+    replies.pop()?.filter(|answer| answer.needed_bytes().is_none())
 }
 
 impl<'a> Progress<'a> {
@@ -319,6 +326,7 @@ impl<'a> Progress<'a> {
             answers: vec![Answer::default(); parts.len()],
             answer_bytes: 0,
             answer_bytes_max,
+            allowances: Allowances::new(origin.client.map(|client| &client.replies)),
             left: parts,
             is_retry: !watched.is_empty(),
             has_failed: false,
@@ -335,10 +343,14 @@ impl<'a> Progress<'a> {
         while !self.left.is_empty() {
             let mut batches = group_by_owner(redis, &std::mem::take(&mut self.left), !self.is_retry).into_iter();
             while batches.len() > 0 {
+                let mut count = batches.len().min(if is_long { BATCHES_PER_STEP } else { BATCHES_AT_ONCE });
+                if self.allowances.need_permit(&batches.as_slice()[..count], self.answer_bytes) {
+                    count = Box::pin(self.reserve(&mut batches, count)).await;
+                }
                 if is_long {
-                    Box::pin(self.run_step(batches.by_ref().take(BATCHES_PER_STEP).collect())).await?;
+                    Box::pin(self.run_step(batches.by_ref().take(count).collect())).await?;
                 } else {
-                    self.send(batches.by_ref().take(BATCHES_AT_ONCE)).await?;
+                    self.send(batches.by_ref().take(count)).await?;
                 }
             }
             self.is_retry = true;
@@ -348,6 +360,22 @@ impl<'a> Progress<'a> {
             }
         }
         wait(redis, std::mem::take(&mut self.copied)).await
+    }
+
+    /// Waits for the memory of up to so many of the next batches. Returns how many may be sent.
+    async fn reserve(&mut self, batches: &mut vec::IntoIter<OwnerBatch<'a>>, count: usize) -> usize {
+        // They are refused without a call.
+        if self.answer_bytes > ANSWER_BYTES_MAX {
+            return count;
+        }
+        let wait_max = self.repeated_until.since(self.origin.redis.calls().clock.now());
+        let (count, reserved) =
+            self.allowances.reserve(&batches.as_slice()[..count], self.answer_bytes, wait_max).await;
+        let Err(refusal) = reserved else { return count };
+        for batch in batches.take(count) {
+            self.fail(&batch.parts, &refusal.into());
+        }
+        0
     }
 
     /// Also waits for the copies. Otherwise they would pile up ahead of those of other clients.
@@ -379,7 +407,7 @@ impl<'a> Progress<'a> {
                 && let Some(store) = redis.store()
             {
                 let commands: Vec<_> = batch.parts.iter().map(|part| (part.key_hash, part.command)).collect();
-                let (replies, copied) = run_now(store, calls, database, &commands);
+                let (replies, copied) = run_now(store, calls, database, &commands, self.allowances.of(&batch));
                 self.copied.push(copied);
                 self.take_answers(batch.parts, replies);
                 // Many keys must not starve other tasks.
@@ -388,7 +416,9 @@ impl<'a> Progress<'a> {
                 elsewhere.push(batch);
             }
         }
-        let sent = elsewhere.iter().map(|batch| batch.send(redis, database, self.watched, !self.is_retry));
+        let sent = elsewhere
+            .iter()
+            .map(|batch| batch.send(redis, database, self.watched, !self.is_retry, self.allowances.of(batch)));
         let all_replies = join_all(sent).await;
         for (batch, replies) in elsewhere.into_iter().zip(all_replies) {
             match replies {
@@ -412,7 +442,10 @@ impl<'a> Progress<'a> {
         for together in parts.chunk_by(Part::is_beside) {
             for part in together {
                 match replies.next().flatten() {
-                    Some(reply) => self.answer(part, reply),
+                    Some(reply) => match reply.needed_bytes() {
+                        Some(needed_bytes) => self.left.push(Part { needed_bytes, ..*part }),
+                        None => self.answer(part, reply),
+                    },
                     None => self.left.push(*part),
                 }
             }

@@ -9,6 +9,7 @@ use std::task::Poll;
 use std::time::Duration;
 use swimring_membership::ordered::{OrderedMap, OrderedSet};
 use swimring_runtime::lock::Lock;
+use swimring_values::store::pool::Permit;
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 
@@ -42,6 +43,8 @@ pub(crate) struct Clients {
 /// What other connections can see of a client, and how they end its connection.
 pub(super) struct Client {
     pub(super) id: u64,
+    /// The memory of its long replies.
+    pub(super) replies: Permit,
     address: String,
     /// The address of this node that it has connected to.
     local: String,
@@ -114,10 +117,11 @@ impl Clients {
     }
 
     /// A client in memory has no socket, and so no address.
-    pub(super) fn add(&self, socket: Option<&TcpStream>) -> Arc<Client> {
+    pub(super) fn add(&self, socket: Option<&TcpStream>, replies: Permit) -> Arc<Client> {
         let shown = |address: Option<SocketAddr>| address.map_or(String::new(), |address| address.to_string());
         let client = Arc::new(Client {
             id: self.so_far.fetch_add(1, Ordering::Relaxed) + 1,
+            replies,
             address: shown(socket.and_then(|socket| socket.peer_addr().ok())),
             local: shown(socket.and_then(|socket| socket.local_addr().ok())),
             since: Instant::now(),

@@ -238,9 +238,13 @@ impl Pipeline {
         )
     }
 
-    /// A full store refuses the commands at one key hash as a whole. Returns the key hashes at which that has hit several requests.
+    /// Without memory for them or their replies, an owner refuses the commands at one key hash as a whole. Returns the key hashes
+    /// at which that has hit several requests.
     fn refused_together(&self, turns: &[Turn]) -> Vec<KeyHash> {
-        let is_full = |position: &usize| self.answers[*position].refusal() == Some(&Refusal::FULL);
+        let is_full = |position: &usize| {
+            let refusal = self.answers[*position].refusal();
+            matches!(refusal, Some(Refusal::ByOwner(OwnerRefusal::Full | OwnerRefusal::ReplyTooLong)))
+        };
         let sent = self.units.iter().zip(turns).filter(|(_, turn)| matches!(turn, Turn::Now | Turn::Early));
         let sent = sent.map(|(unit, _)| unit);
         let refused = sent.clone().filter(|unit| is_full(&unit.parts[0]));

@@ -9,7 +9,7 @@ use tokio::task::coop::consume_budget;
 use super::nodes::{NAMES_AT_ONCE_MAX, ask_all, wait_until_joined};
 use super::quota::{LIMITS_IN_WORDS, Quota};
 use super::session::{no_handler, unknown_subcommand};
-use crate::channels::{Bucket, Inbox, Kind, Message, PubSubRequest, PubSubResponse, SERVICE};
+use crate::channels::{Bucket, Delivery, Inbox, Kind, Message, PubSubRequest, PubSubResponse, SERVICE};
 use crate::clients::context::Redis;
 use crate::commands::refusal::{Answer, Answered};
 use crate::commands::reply::Reply;
@@ -76,9 +76,17 @@ impl Subscriptions {
     }
 
     /// Waits for the next message. `None`: the client reads too slowly.
-    pub(super) async fn next(&mut self) -> Option<std::sync::Arc<Reply>> {
+    pub(super) async fn next(&mut self) -> Option<Delivery> {
         match &mut self.inbox {
             Some(inbox) => inbox.next().await,
+            None => std::future::pending().await,
+        }
+    }
+
+    /// Waits until the client has lost messages.
+    pub(super) async fn too_slow(&self) {
+        match &self.inbox {
+            Some(inbox) => inbox.too_slow().await,
             None => std::future::pending().await,
         }
     }

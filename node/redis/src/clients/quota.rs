@@ -1,5 +1,7 @@
 //! Limits what a connection keeps between its commands: a transaction, watched keys, and subscriptions.
 
+use bytes::Bytes;
+
 use super::connection::LIMITS;
 
 /// Counts arguments and their bytes, up to the limits of one command. An empty argument takes memory too.
@@ -22,6 +24,11 @@ impl Quota {
             *self = Self { arguments: count, bytes };
         }
         fits
+    }
+
+    /// About what the arguments take.
+    pub(super) fn memory(&self) -> usize {
+        self.bytes + self.arguments * size_of::<Bytes>()
     }
 
     pub(super) fn give_back(&mut self, argument: &[u8]) {

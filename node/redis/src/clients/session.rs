@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use swimring_proto::member_report::MemoryUse;
 use swimring_values::store::Store;
+use swimring_values::store::pool::Permit;
 use tokio::time::Instant;
 
 use self::recording::Unrecorded;
@@ -17,6 +18,7 @@ use super::list::{Client, ClientState, Library, Stage};
 use super::pipeline::Pipeline;
 use super::pubsub::{self, Subscriptions};
 use super::{CLIENTS_MAX, LOGIN_TIMEOUT, MOVE_SECONDS, Shared, health, info, nodes, pacing, renames, scripts, sets};
+use crate::channels::Delivery;
 use crate::commands::blocking::Blocking;
 use crate::commands::parser::HTTP;
 use crate::commands::refusal::{Answer, Answered, Refusal};
@@ -65,7 +67,7 @@ pub(super) struct Session {
 /// What happens to a client besides its commands.
 pub(super) enum Event {
     /// A message of a channel has arrived.
-    Message(Arc<Reply>),
+    Message(Delivery),
     /// The node is at the next [`Stage`].
     Stage,
     /// The client reads too slowly, or another one has ended its connection.
@@ -134,7 +136,11 @@ impl Session {
     }
 
     pub(super) fn share_buffers(&self) -> Share {
-        Share::new(Arc::clone(&self.shared.buffers))
+        Share::new(Arc::clone(&self.shared.redis.common.memory))
+    }
+
+    pub(super) fn replies(&self) -> &Permit {
+        &self.client.replies
     }
 
     /// Logs why the node closes the connection, once in a while for each machine.
@@ -167,9 +173,22 @@ impl Session {
         }
     }
 
-    /// Waits until another client or the node ends this connection.
-    pub(super) async fn killed(&self) {
-        self.client.killed().await;
+    /// Waits until another client or the node ends this connection, or it has lost messages.
+    pub(super) async fn killed_or_too_slow(&self) {
+        tokio::select! {
+            biased;
+            () = self.client.killed() => {}
+            () = self.subscriptions.too_slow() => self.warn_of_backlog(),
+        }
+    }
+
+    /// The bytes of the commands that wait for `EXEC`.
+    pub(super) fn queued_bytes(&self) -> usize {
+        self.transaction.as_ref().map_or(0, Transaction::bytes)
+    }
+
+    pub(super) fn abandon_transaction(&mut self) {
+        self.transaction = None;
     }
 
     /// Whether the client is about to run a transaction, which would end with the connection.

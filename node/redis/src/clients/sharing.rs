@@ -94,7 +94,7 @@ pub(super) async fn ask_one(redis: &Redis, route: Route, command: &Command) -> R
 }
 
 async fn ask_alone(redis: &Redis, route: Route, command: &Command) -> Replies {
-    let mut batch = SharedBatch::new(route.database);
+    let mut batch = SharedBatch::new(route.database, redis.has_patches());
     batch.push([command].into_iter(), &[]);
     let tag = Bytes::copy_from_slice(routing_key(route.database, &command[1]));
     let answers = call(redis.calls(), tag, batch.encode(unix_ms(&redis.calls().clock)), route.is_read).await?;
@@ -118,7 +118,8 @@ pub(super) fn ask<'a>(
             .peek()
             .map(|first| Bytes::copy_from_slice(routing_key(route.database, &first[1])))
             .unwrap_or_default();
-        calls.push(Call { tag, batch: SharedBatch::new(route.database), clients: Vec::with_capacity(16) });
+        let batch = SharedBatch::new(route.database, redis.has_patches());
+        calls.push(Call { tag, batch, clients: Vec::with_capacity(16) });
     }
     let call = calls.last_mut().expect("there is one now");
     call.batch.push(commands, tickets);

@@ -1,8 +1,9 @@
 //! What differs between a client's connection with TLS, one without, and one in memory.
 
+use std::io::IoSlice;
 use std::time::Duration;
 
-use bytes::BytesMut;
+use bytes::{Buf, BytesMut};
 use futures_util::FutureExt;
 use swimring_runtime::transport::client_tcp;
 use swimring_runtime::transport::client_tls::TlsStream;
@@ -11,6 +12,7 @@ use tokio::net::TcpStream;
 use tokio::task::coop::unconstrained;
 
 use super::in_memory::Pipe;
+use super::output::Output;
 
 /// How long a client may neither take answers nor send commands.
 pub(super) const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -26,11 +28,10 @@ pub(super) trait Stream: AsyncRead + AsyncWrite + Unpin + Send + Sized {
     }
 
     /// Passes as much of `output` to the system as it takes without waiting. Returns whether that was all.
-    fn send_now(&mut self, output: &mut &[u8]) -> bool {
-        if let Some(Ok(count)) = unconstrained(self.write(output)).now_or_never() {
-            *output = &output[count..];
-        }
-        output.is_empty() && matches!(unconstrained(self.flush()).now_or_never(), Some(Ok(())))
+    fn send_now(&mut self, output: &mut Output) -> bool {
+        // An error shows again when the rest is sent.
+        _ = unconstrained(self.write_buf(output)).now_or_never();
+        !output.has_remaining() && matches!(unconstrained(self.flush()).now_or_never(), Some(Ok(())))
     }
 
     /// Closes the connection without waiting.
@@ -79,11 +80,16 @@ impl Stream for TcpStream {
         _ = self.try_read_buf(input);
     }
 
-    fn send_now(&mut self, output: &mut &[u8]) -> bool {
-        if let Ok(count) = self.try_write(output) {
-            *output = &output[count..];
-        }
-        output.is_empty()
+    fn send_now(&mut self, output: &mut Output) -> bool {
+        let written = if output.chunk().len() == output.remaining() {
+            self.try_write(output.chunk())
+        } else {
+            let mut slices = [IoSlice::new(&[]); 16];
+            let count = output.chunks_vectored(&mut slices);
+            self.try_write_vectored(&slices[..count])
+        };
+        output.advance(written.unwrap_or(0));
+        !output.has_remaining()
     }
 }
 

@@ -49,10 +49,15 @@ pub(crate) enum OwnerRefusal {
     Busy,
     /// An earlier attempt has run it.
     ReplyLost,
+    /// The replies of its step need about so many bytes, which is above the allowance of its batch.
+    NeedsMemory(usize),
+    /// The replies of its step would take a node beyond its budget.
+    ReplyTooLong,
 }
 
 impl OwnerRefusal {
-    const ALL: [Self; 5] = [Self::Full, Self::TooMuch, Self::MayBeMissing, Self::Busy, Self::ReplyLost];
+    /// Those that owners up to 0.1.6 have.
+    const EARLIER: [Self; 5] = [Self::Full, Self::TooMuch, Self::MayBeMissing, Self::Busy, Self::ReplyLost];
 
     fn text(self) -> &'static str {
         match self {
@@ -61,6 +66,8 @@ impl OwnerRefusal {
             Self::MayBeMissing => "CLUSTERDOWN it has not run: the value may be at members that cannot be reached",
             Self::Busy => "TRYAGAIN it has not run: the script runs for too long on a busy node",
             Self::ReplyLost => "UNKNOWN it has run, but its reply was lost in a failover",
+            Self::NeedsMemory(_) => "TRYAGAIN it has not run: the replies of other clients take the memory for its own",
+            Self::ReplyTooLong => "OOM it has not run: its reply does not fit into --memory, so ask for it in parts",
         }
     }
 
@@ -75,6 +82,8 @@ impl OwnerRefusal {
             Self::TooMuch => Some("the commands before it have used too much of large values"),
             Self::MayBeMissing => Some("the value may be at members that cannot be reached"),
             Self::Busy => Some("the script runs for too long on a busy node"),
+            Self::NeedsMemory(_) => Some("the replies of other clients take the memory for its own"),
+            Self::ReplyTooLong => Some("its reply does not fit into --memory"),
             Self::ReplyLost => None,
         }
     }
@@ -133,11 +142,16 @@ impl Answer {
     /// place that reads the text of an error.
     pub(crate) fn by_text(reply: Reply) -> Self {
         let Reply::Error(text) = &reply else { return Self::Given(reply) };
-        OwnerRefusal::ALL.into_iter().find(|refusal| refusal.text() == text).map_or(Self::Given(reply), Self::from)
+        OwnerRefusal::EARLIER.into_iter().find(|refusal| refusal.text() == text).map_or(Self::Given(reply), Self::from)
     }
 
     pub(crate) fn refusal(&self) -> Option<&Refusal> {
         if let Self::Refused(refusal) = self { Some(refusal) } else { None }
+    }
+
+    /// The bytes that its owner wants to see reserved before it runs the command.
+    pub(crate) fn needed_bytes(&self) -> Option<usize> {
+        if let Self::Refused(Refusal::ByOwner(OwnerRefusal::NeedsMemory(bytes))) = self { Some(*bytes) } else { None }
     }
 
     pub(crate) fn is_error(&self) -> bool {
@@ -214,7 +228,7 @@ mod tests {
     #[test]
     fn no_refusal_says_that_nothing_has_changed_after_an_attempt_that_may_have_run() {
         let of_nodes = [Refusal::TooLong, Refusal::NotRun("a".into()), Refusal::NotJoined("b".into()), Refusal::LOST];
-        for refusal in OwnerRefusal::ALL.map(Refusal::ByOwner).into_iter().chain(of_nodes) {
+        for refusal in OwnerRefusal::EARLIER.map(Refusal::ByOwner).into_iter().chain(of_nodes) {
             let reply = refusal.after_lost_attempt().reply();
             assert!(matches!(&reply, Reply::Error(text) if text.starts_with("UNKNOWN ")), "{reply:?}");
         }

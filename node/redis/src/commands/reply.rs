@@ -149,7 +149,7 @@ impl Reply {
     }
 }
 
-fn write_string(text: &[u8], out: &mut Vec<u8>) {
+pub(crate) fn write_string(text: &[u8], out: &mut Vec<u8>) {
     write_number(b'$', text.len(), out);
     out.reserve(text.len() + 2);
     out.extend_from_slice(text);
@@ -163,7 +163,7 @@ fn write_line(kind: u8, text: &str, out: &mut Vec<u8>) {
     out.extend_from_slice(b"\r\n");
 }
 
-fn write_number(kind: u8, number: impl itoa::Integer, out: &mut Vec<u8>) {
+pub(crate) fn write_number(kind: u8, number: impl itoa::Integer, out: &mut Vec<u8>) {
     write_line(kind, itoa::Buffer::new().format(number), out);
 }
 

@@ -48,8 +48,7 @@ pub(super) fn dispatch<W>(database: &mut Database<'_, W>, command: KeyCommand<'_
             }
             Ok(count(found.len()))
         }
-        (_, [first, last, options @ ..]) => range(database, name, key, [first, last], options),
-        _ => Err(syntax_error()),
+        _ => select(database, command).map(Selection::into_reply),
     }
 }
 
@@ -165,14 +164,29 @@ fn scored(set: &Collection, positions: Range<usize>, is_reversed: bool) -> Vec<(
     found
 }
 
+/// The members that a command has asked for.
+pub(super) struct Selection {
+    set: Collection,
+    pub(super) positions: Range<usize>,
+    is_reversed: bool,
+    with_scores: bool,
+}
+
+impl Selection {
+    fn into_reply(self) -> Reply {
+        let found = scored(&self.set, self.positions, self.is_reversed);
+        if self.with_scores {
+            Reply::Scored(found)
+        } else {
+            Reply::Array(found.into_iter().map(|(name, _)| Reply::Text(name)).collect())
+        }
+    }
+}
+
 /// `ZRANGE`, and the older commands that have some of its options in their names.
-fn range<W>(
-    database: &mut Database<'_, W>,
-    name: &str,
-    key: &[u8],
-    ends: [&[u8]; 2],
-    mut options: &[&[u8]],
-) -> CommandResult {
+pub(super) fn select<W>(database: &mut Database<'_, W>, command: KeyCommand<'_>) -> Result<Selection, Reply> {
+    let KeyCommand { name, key, arguments } = command;
+    let (&ends, mut options) = arguments.split_first_chunk::<2>().ok_or_else(syntax_error)?;
     let (mut by, mut is_reversed) = match name {
         "ZRANGE" => (None, None),
         "ZREVRANGE" => (Some(By::Rank), Some(true)),
@@ -216,10 +230,5 @@ fn range<W>(
     let skipped = if by == By::Rank { 0 } else { usize::try_from(offset).unwrap_or(usize::MAX).min(all.len()) };
     let taken = usize::try_from(limit).unwrap_or(usize::MAX).min(all.len() - skipped);
     let first = if is_reversed { all.end - skipped - taken } else { all.start + skipped };
-    let found = scored(&set, first..first + taken, is_reversed);
-    Ok(if with_scores {
-        Reply::Scored(found)
-    } else {
-        Reply::Array(found.into_iter().map(|(name, _)| Reply::Text(name)).collect())
-    })
+    Ok(Selection { set, positions: first..first + taken, is_reversed, with_scores })
 }

@@ -1,5 +1,7 @@
 //! Commands on streams, without consumer groups. `XREAD` is a [blocking](super::blocking) command.
 
+use std::ops::Range;
+
 use std::collections::BTreeSet;
 
 use swimring_membership::codec::Slice;
@@ -22,8 +24,7 @@ pub(super) fn dispatch<W>(database: &mut Database<'_, W>, command: KeyCommand<'_
     match (name, arguments) {
         ("XADD", _) => add(database, key, arguments),
         ("XLEN", []) => Ok(count(Stream::at(database, key)?.len())),
-        ("XRANGE", [first, last, options @ ..]) => range(database, key, [first, last], options, false),
-        ("XREVRANGE", [last, first, options @ ..]) => range(database, key, [first, last], options, true),
+        ("XRANGE" | "XREVRANGE", _) => select(database, command).map(Selection::into_reply),
         ("XDEL", ids) => delete(database, key, ids),
         ("XTRIM", options) => trim(database, key, options),
         _ => Err(syntax_error()),
@@ -214,13 +215,34 @@ fn bound(text: &[u8], end: End) -> Result<StreamId, Reply> {
     }
 }
 
-fn range<W>(
-    database: &mut Database<'_, W>,
-    key: &[u8],
-    [first, last]: [&[u8]; 2],
-    options: &[&[u8]],
+/// The entries that a command has asked for.
+pub(super) struct Selection {
+    stream: Stream,
+    pub(super) positions: Range<usize>,
     is_reversed: bool,
-) -> CommandResult {
+    /// With `COUNT 0`, Redis answers with no array.
+    wants_none: bool,
+}
+
+impl Selection {
+    fn into_reply(self) -> Reply {
+        if self.stream.exists() && self.wants_none {
+            return Reply::NullArray;
+        }
+        let mut entries: Vec<Reply> = self.stream.0.range(self.positions).map(reply_of).collect();
+        if self.is_reversed {
+            entries.reverse();
+        }
+        Reply::Array(entries)
+    }
+}
+
+/// `XRANGE` and `XREVRANGE`.
+pub(super) fn select<W>(database: &mut Database<'_, W>, command: KeyCommand<'_>) -> Result<Selection, Reply> {
+    let KeyCommand { name, key, arguments } = command;
+    let (&[from, to], options) = arguments.split_first_chunk().ok_or_else(syntax_error)?;
+    let is_reversed = name == "XREVRANGE";
+    let [first, last] = if is_reversed { [to, from] } else { [from, to] };
     let first = bound(first, End::Lower)?;
     let last = bound(last, End::Upper)?;
     let mut most = usize::MAX;
@@ -231,17 +253,10 @@ fn range<W>(
         }
     }
     let stream = Stream::at(database, key)?;
-    if stream.exists() && most == 0 {
-        return Ok(Reply::NullArray);
-    }
     let all = stream.position(|id| id < first)..stream.position(|id| id <= last);
     let taken = all.len().min(most);
     let start = if is_reversed { all.end - taken } else { all.start };
-    let mut entries: Vec<Reply> = stream.0.range(start..start + taken).map(reply_of).collect();
-    if is_reversed {
-        entries.reverse();
-    }
-    Ok(Reply::Array(entries))
+    Ok(Selection { stream, positions: start..start + taken, is_reversed, wants_none: most == 0 })
 }
 
 fn reply_of(element: Element<'_>) -> Reply {

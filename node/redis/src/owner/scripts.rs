@@ -13,6 +13,7 @@ use swimring_runtime::lock::Lock;
 use swimring_runtime::service::HandlerError;
 use swimring_values::encode;
 use swimring_values::replica::stored::entries::Entry;
+use swimring_values::store::pool::Pool;
 use swimring_values::store::{Copied, Mode, Replica, Retry, Step, Store};
 
 pub(crate) use self::program::Program;
@@ -83,6 +84,7 @@ pub(super) struct Runner {
     pub(super) scripts: Arc<KnownScripts>,
     pub(super) consumers: Arc<Consumers>,
     pub(super) parcels: Parcels,
+    pub(super) pool: Pool,
     turns: Turns,
     /// Draws the seed of each program. Seeded by the node's `System` when the first one arrives.
     seeds: Lock<Option<Rng>>,
@@ -127,6 +129,7 @@ impl Finished {
 impl Runner {
     pub(super) fn new(store: Store, resources: &Resources) -> Self {
         Self {
+            pool: store.client_memory().pool.clone(),
             store,
             channels: Arc::clone(&resources.channels),
             scripts: Arc::clone(&resources.scripts),

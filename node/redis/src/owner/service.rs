@@ -9,6 +9,7 @@ use swimring_runtime::calls::Calls;
 use swimring_runtime::service::{Entry, HandlerError, Request};
 use swimring_values::encode;
 use swimring_values::replica::{Access, Basis};
+use swimring_values::store::pool::Permit;
 use swimring_values::store::{Caller, Copied, Mode, Replica, Step, Store};
 
 use self::prepared::{Prepared, PreparedCommands};
@@ -30,6 +31,7 @@ use crate::wire::{
 mod admission;
 mod fairness;
 mod prepared;
+mod replies;
 
 /// Like [`ANSWER_BYTES_MAX`], for the bytes of values that a batch reads and writes.
 const WORK_BYTES_MAX: usize = 16 << 20;
@@ -47,7 +49,8 @@ pub(crate) fn service(store: Store, resources: &Resources) -> Entry {
         let store = store.clone();
         let runner = Arc::clone(&runner);
         async move {
-            let received = ReceivedBatch::decode(&request.body)?;
+            let mut received = ReceivedBatch::decode(&request.body)?;
+            let permit = replies::reserve(&runner.pool, &mut received.senders).await;
             let ReceivedBatch { batch, unix_ms, senders, .. } = &received;
             let unix_ms = unix_ms.or_else(|| unix_ms_of(&store)).ok_or("the node has ended")?;
             if batch.commands.is_empty() || batch.commands.iter().any(|command| command.len() < 2) {
@@ -56,7 +59,7 @@ pub(crate) fn service(store: Store, resources: &Resources) -> Entry {
             let step = if !senders.are_several() && Program::is_needed_for(batch) {
                 Box::pin(run_programs(&store, &runner, &request, &received, unix_ms)).await?
             } else {
-                run_batch(&store, &runner, &request, batch, unix_ms, senders).await?
+                run_batch(&store, &runner, &request, batch, unix_ms, senders, permit).await?
             };
             match step {
                 Step::Done(answers) => Ok(answers),
@@ -109,6 +112,7 @@ async fn run_batch(
     batch: &Batch<'_>,
     unix_ms: i64,
     senders: &Senders,
+    permit: Option<Permit>,
 ) -> Result<Step<Bytes>, HandlerError> {
     let number = batch.database;
     let calls = store.calls().ok_or("the node has ended")?;
@@ -166,7 +170,7 @@ async fn run_batch(
     let timing = Timing { received: request.received, ran: calls.clock.now() };
     let only_reads = || batch.commands.iter().all(|command| find(command[0].0).is_some_and(|spec| spec.is_read));
     copied.wait_or_refuse(only_reads).await?;
-    let answers = timing.explain(store, &calls, answers, refusals);
+    let answers = replies::with_permit(timing.explain(store, &calls, answers, refusals), permit);
     Ok(Step::Done(if sends_parcels { parcels.wrap(&calls, answers) } else { answers }))
 }
 
@@ -176,6 +180,7 @@ pub(crate) fn run_now(
     calls: &Calls,
     number: u8,
     commands: &[(KeyHash, &Command)],
+    allowance: Option<usize>,
 ) -> (Vec<Option<Answer>>, Copied) {
     let now = store.now().unwrap_or_default();
     let unix_ms = store.unix_ms_at(now, unix_ms(&calls.clock));
@@ -190,7 +195,8 @@ pub(crate) fn run_now(
         // `run_all` sets the key hash for each command.
         let mut database =
             Database { store: replica, now, unix_ms, place: KeyHash(0), number, copies: store.copies(), writer: None };
-        run_all(store, calls, &mut database, &mut commands, &Senders::default(), Basis::Nothing, |_| false)
+        let senders = Senders { allowance, ..Senders::default() };
+        run_all(store, calls, &mut database, &mut commands, &senders, Basis::Nothing, |_| false)
     })
 }
 
@@ -201,8 +207,8 @@ enum Decision {
     Recall(RecalledReplies),
     /// The majority rule refuses them, because their values may be at lost members.
     Refuse,
-    /// They would not fit, or their receipt.
-    Full,
+    /// They, their receipt or their replies would not fit.
+    LackMemory(OwnerRefusal),
     /// They get no reply, and the client's node sends them again.
     Postpone,
     /// They have come early, and are a signal.
@@ -250,6 +256,7 @@ fn run_all(
             database.store.prefetch_holders(commands.iter().map(|command| command.key_hash));
         }
     }
+    let allowance = senders.allowance.unwrap_or(usize::MAX);
     let worked_before = database.store.worked();
     let mut further_clients = senders.further_clients.iter().peekable();
     let mut ticketed: Option<TicketedRun> = None;
@@ -277,10 +284,16 @@ fn run_all(
             let of_client = commands.iter().take(client_end).skip(at);
             let together = &commands[at..at + of_client.take_while(|other| other.key_hash == key_hash).count()];
             database.place = key_hash;
-            let has_room = count < COMMANDS_MAX && reply_bytes < ANSWER_BYTES_MAX && worked < WORK_BYTES_MAX;
-            let delays_others = is_shared && fairness::is_large(database, command.key());
+            let expected = if senders.allowance.is_some() { replies::expected_bytes(database, together) } else { 0 };
+            let has_room = count < COMMANDS_MAX
+                && reply_bytes < ANSWER_BYTES_MAX
+                && worked < WORK_BYTES_MAX
+                && (count == 0 || reply_bytes + expected <= allowance);
+            let delays_others = is_shared && fairness::is_large(database, command.key(), expected);
             decision = if !has_room || delays_others || !is_available(database, command.name()) {
                 Decision::Postpone
+            } else if expected > allowance {
+                Decision::LackMemory(replies::refusal(store, expected))
             } else if database.store.has_losses() {
                 let basis = database.basis_in_gaps(basis, together.iter().map(|other| &other.arguments));
                 basis.map_or(Decision::Refuse, Decision::Run)
@@ -291,7 +304,9 @@ fn run_all(
                 receipts.push((key_hash, ticket.id.key(key_hash).into()));
                 match ticket.recall(database.store, key_hash) {
                     Some(recalled) => decision = Decision::Recall(recalled),
-                    None if !ticket.fits(database.store, key_hash) => decision = Decision::Full,
+                    None if !ticket.fits(database.store, key_hash) => {
+                        decision = Decision::LackMemory(OwnerRefusal::Full)
+                    }
                     None => {
                         ticketed =
                             Some(TicketedRun { ticket, first: at, writes_before: database.store.writes_so_far() })
@@ -303,14 +318,14 @@ fn run_all(
                 decision = Decision::Hold;
             }
             if matches!(decision, Decision::Run(_)) && admission::admit(store, database, together).is_err() {
-                decision = Decision::Full;
+                decision = Decision::LackMemory(OwnerRefusal::Full);
             }
         }
         replies.push(match decision {
             Decision::Recall(ref mut recalled) => Some(recalled.take_next().map_or_else(Answer::from, Answer::by_text)),
             Decision::Postpone => None,
             Decision::Hold => Some(held().into()),
-            Decision::Full => Some(OwnerRefusal::Full.into()),
+            Decision::LackMemory(refusal) => Some(refusal.into()),
             Decision::Refuse => {
                 refused.push(at);
                 Some(OwnerRefusal::MayBeMissing.into())

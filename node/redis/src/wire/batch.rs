@@ -32,27 +32,13 @@ impl<'a> Batch<'a> {
     /// Encodes the batch with this node's time of day. The owner judges absolute times by that, so its own clock may be wrong.
     /// An owner with 0.1.1 uses its own clock.
     pub fn encode(&self, clock: &Clock) -> Bytes {
-        self.encode_with(clock, &[], false, &[])
+        self.encode_with(clock, &Senders::default(), &[])
     }
 
-    /// `is_early`: see [`signals`](crate::owner::signals).
-    pub(crate) fn encode_with(
-        &self,
-        clock: &Clock,
-        tickets: &[(usize, Ticket)],
-        is_early: bool,
-        further_programs: &[ProgramStart<'_>],
-    ) -> Bytes {
+    pub(crate) fn encode_with(&self, clock: &Clock, senders: &Senders, further_programs: &[ProgramStart<'_>]) -> Bytes {
         let bytes = self.commands.iter().flatten().map(|argument| argument.0.len()).sum();
         let mut body = encode_long(&(self, Some(unix_ms(clock))), self.commands.len(), bytes);
-        let has_latest_fields = is_early || !further_programs.is_empty();
-        if !tickets.is_empty() || has_latest_fields {
-            let further_clients: &[usize] = &[];
-            codec::encode(&(further_clients, tickets), &mut body);
-        }
-        if has_latest_fields {
-            codec::encode(&(is_early, further_programs), &mut body);
-        }
+        senders.append_to(&mut body, further_programs);
         body.into()
     }
 }
@@ -77,12 +63,32 @@ pub(crate) struct Senders {
     /// In a `SharedBatch`, the positions at which the commands of another client begin.
     pub(crate) further_clients: Vec<usize>,
     /// Since 0.1.5.
-    pub(super) tickets: Tickets,
+    pub(crate) tickets: Tickets,
     /// Since 0.1.6. Earlier writes of the connection have not ended, so [signals](crate::owner::signals) must not run.
     pub(crate) is_early: bool,
+    /// Since 0.1.7. The client's node has memory for so many bytes of replies. The owner runs no step that would need more.
+    pub(crate) allowance: Option<usize>,
 }
 
 impl Senders {
+    /// Leaves out the last fields if they are empty, because the releases before them may refuse them.
+    pub(super) fn append_to(&self, body: &mut Vec<u8>, further_programs: &[ProgramStart<'_>]) {
+        let has_programs = self.allowance.is_some() || self.is_early || !further_programs.is_empty();
+        let has_tickets = has_programs || !self.tickets.is_empty();
+        if has_tickets || self.are_several() {
+            codec::encode(&self.further_clients, body);
+        }
+        if has_tickets {
+            codec::encode(&self.tickets, body);
+        }
+        if has_programs {
+            codec::encode(&(self.is_early, further_programs), body);
+        }
+        if self.allowance.is_some() {
+            codec::encode(&self.allowance, body);
+        }
+    }
+
     pub(crate) fn are_several(&self) -> bool {
         !self.further_clients.is_empty()
     }
@@ -99,8 +105,10 @@ impl<'a> ReceivedBatch<'a> {
         let further_clients = codec::decode_appended(&mut rest);
         let tickets = codec::decode_appended(&mut rest);
         let is_early = codec::decode_appended(&mut rest);
-        let (further_programs, _) = codec::decode_long_prefix(rest).unwrap_or_default();
-        Ok(Self { batch, unix_ms, senders: Senders { further_clients, tickets, is_early }, further_programs })
+        let (further_programs, mut rest) = codec::decode_long_prefix(rest).unwrap_or_default();
+        let allowance = codec::decode_appended(&mut rest);
+        let senders = Senders { further_clients, tickets, is_early, allowance };
+        Ok(Self { batch, unix_ms, senders, further_programs })
     }
 }
 
@@ -115,6 +123,10 @@ pub type BatchReplies = Option<Vec<Option<Reply>>>;
 /// at the current key hash still run.
 pub(crate) const COMMANDS_MAX: usize = 256;
 pub(crate) const ANSWER_BYTES_MAX: usize = 1 << 20;
+/// A reply exists twice at each node: encoded, and decoded.
+pub(crate) const REPLY_COPIES: usize = 2;
+/// The allowance of a client that has no permit for its replies.
+pub(crate) const SHORT_REPLY_BYTES: usize = 256 << 10;
 
 /// Accompanies the adjacent commands of one client at one key hash.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -163,6 +175,8 @@ mod tests {
         assert!(ReceivedBatch::decode(&early).unwrap().senders.is_early);
         let two_programs = [&*bytes[0], &[0, 0, 0], &[1, 1, 1, b't']].concat();
         assert_eq!(ReceivedBatch::decode(&two_programs).unwrap().further_programs, [(1, Slice(b"t"))]);
+        let with_allowance = [&*bytes[0], &[0, 0, 0, 0], &[1, 9]].concat();
+        assert_eq!(ReceivedBatch::decode(&with_allowance).unwrap().senders.allowance, Some(9));
         assert_eq!(*encode(&held()), [9, 0]);
     }
 

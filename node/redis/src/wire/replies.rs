@@ -83,9 +83,10 @@ mod tests {
     /// Nodes of all later releases have to read these.
     #[test]
     fn the_appendix_keeps_its_bytes() {
-        use OwnerRefusal::{Busy, Full, MayBeMissing, ReplyLost, TooMuch};
-        let refusals = Some((5..).zip([Full, TooMuch, MayBeMissing, Busy, ReplyLost]).collect());
+        use OwnerRefusal::{Busy, Full, MayBeMissing, NeedsMemory, ReplyLost, ReplyTooLong, TooMuch};
+        let refusals =
+            Some((5..).zip([Full, TooMuch, MayBeMissing, Busy, ReplyLost, NeedsMemory(7), ReplyTooLong]).collect());
         let body = Appendix { delay: Some(Cause::Disk), refusals }.append_to(Bytes::new());
-        assert_eq!(*body, [1, 2, 1, 5, 5, 0, 6, 1, 7, 2, 8, 3, 9, 4]);
+        assert_eq!(*body, [1, 2, 1, 7, 5, 0, 6, 1, 7, 2, 8, 3, 9, 4, 10, 5, 7, 11, 6]);
     }
 }

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use swimring_membership::codec::{self, Slice};
 
-use super::{Ticket, Tickets};
+use super::{ANSWER_BYTES_MAX, SHORT_REPLY_BYTES, Senders, Ticket};
 use crate::commands::split::Command;
 
 /// A [`Batch`](super::Batch) that is encoded as the commands come. It ends with the positions at which the commands of a further client begin.
@@ -14,26 +14,24 @@ pub(crate) struct SharedBatch {
     database: u8,
     commands: Vec<u8>,
     count: usize,
-    further_clients: Vec<usize>,
-    tickets: Tickets,
+    senders: Senders,
 }
 
 impl SharedBatch {
-    pub(crate) fn new(database: u8) -> Self {
-        Self {
-            database,
-            commands: Vec::with_capacity(2 << 10),
-            count: 0,
-            further_clients: Vec::with_capacity(16),
-            tickets: Vec::new(),
-        }
+    /// `has_allowance`: whether all owners take [one](Senders::allowance).
+    pub(crate) fn new(database: u8, has_allowance: bool) -> Self {
+        let allowance = has_allowance.then_some(0);
+        let senders = Senders { further_clients: Vec::with_capacity(16), allowance, ..Senders::default() };
+        Self { database, commands: Vec::with_capacity(2 << 10), count: 0, senders }
     }
 
     /// Adds the commands of one client.
     pub(crate) fn push<'a>(&mut self, commands: impl Iterator<Item = &'a Command>, tickets: &[(usize, Ticket)]) {
-        self.tickets.extend(tickets.iter().map(|(at, ticket)| (self.count + at, *ticket)));
+        let senders = &mut self.senders;
+        senders.allowance = senders.allowance.map(|bytes| (bytes + SHORT_REPLY_BYTES).min(ANSWER_BYTES_MAX));
+        senders.tickets.extend(tickets.iter().map(|(at, ticket)| (self.count + at, *ticket)));
         if self.count > 0 {
-            self.further_clients.push(self.count);
+            senders.further_clients.push(self.count);
         }
         for command in commands {
             codec::encode(&command.len(), &mut self.commands);
@@ -59,10 +57,8 @@ impl SharedBatch {
         let watched = 0_usize;
         codec::encode(&(self.database, watched, self.count), &mut body);
         body.extend_from_slice(&self.commands);
-        codec::encode(&(Some(unix_ms), &self.further_clients), &mut body);
-        if !self.tickets.is_empty() {
-            codec::encode(&self.tickets, &mut body);
-        }
+        codec::encode(&Some(unix_ms), &mut body);
+        self.senders.append_to(&mut body, &[]);
         body.into()
     }
 }
@@ -73,12 +69,12 @@ mod tests {
     use swimring_values::replica::stored::receipts::WriteId;
 
     use super::*;
-    use crate::wire::{Batch, ReceivedBatch, Senders};
+    use crate::wire::{Batch, ReceivedBatch};
 
     /// Nodes of all later releases have to read these.
     #[test]
     fn a_shared_batch_is_a_batch_with_more_fields() {
-        let mut shared = SharedBatch::new(1);
+        let mut shared = SharedBatch::new(1, false);
         let get = Command::from(["GET", "k"].map(Bytes::from));
         shared.push([&get, &get].into_iter(), &[]);
         let ticket = Ticket { id: WriteId { process: 7, slot: 8, number: 9 }, is_repeated: true };
@@ -92,7 +88,7 @@ mod tests {
         assert_eq!(
             ReceivedBatch::decode(&shared).unwrap(),
             ReceivedBatch {
-                senders: Senders { further_clients: vec![2], tickets: vec![(2, ticket)], is_early: false },
+                senders: Senders { further_clients: vec![2], tickets: vec![(2, ticket)], ..Senders::default() },
                 ..plain
             }
         );

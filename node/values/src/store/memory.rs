@@ -10,6 +10,7 @@ use swimring_proto::member_report::MemoryUse;
 use swimring_proto::reserve::growth_without_largest;
 use swimring_ring::Ring;
 
+use super::pool::Pool;
 use super::{Held, Store};
 use crate::replica::stored::budget::{Budget, ENTRY_BYTES};
 use crate::replica::stored::entries::StoreLimits;
@@ -26,8 +27,8 @@ const CONNECTION_BYTES: usize = 8 << 10;
 pub struct ClientMemory {
     /// How many are connected.
     pub connections: AtomicUsize,
-    /// Long commands that are arriving, and replies that are not sent yet.
-    pub buffer_bytes: AtomicUsize,
+    /// Their commands, replies and messages.
+    pub pool: Pool,
 }
 
 impl ClientMemory {
@@ -50,26 +51,25 @@ impl Store {
     }
 
     pub(super) fn within(self, budget: Budget) -> Self {
-        self.settings().budget = Some(budget);
+        self.set_budget(budget);
         self
     }
 
     /// Gives a running store another budget. A smaller one drops nothing by itself: the store is then full.
     pub(super) fn resize(&self, budget: Budget, limits: StoreLimits) {
-        self.settings().budget = Some(budget);
+        self.set_budget(budget);
         self.settings().limits = limits;
         self.change(|replica| replica.resize(budget, limits));
+    }
+
+    fn set_budget(&self, budget: Budget) {
+        self.settings().budget = Some(budget);
+        self.0.clients.pool.set_capacity(budget.client_bytes_max());
     }
 
     #[doc(hidden)]
     pub fn client_memory(&self) -> Arc<ClientMemory> {
         Arc::clone(&self.0.clients)
-    }
-
-    /// The part of the budget for [`ClientMemory::buffer_bytes`]. `None` without a budget.
-    #[doc(hidden)]
-    pub fn client_bytes_max(&self) -> Option<usize> {
-        self.settings().budget.map(Budget::client_bytes_max)
     }
 
     /// What takes the memory of this node.
@@ -78,7 +78,7 @@ impl Store {
         let clients = &self.0.clients;
         MemoryUse {
             resident: self.resident_bytes(),
-            clients: (clients.connection_bytes() + clients.buffer_bytes.load(Relaxed)) as u64,
+            clients: (clients.connection_bytes() + clients.pool.taken()) as u64,
             ..self.now().and_then(|now| self.with(|replica| replica.memory_use(now))).unwrap_or_default()
         }
     }
@@ -93,6 +93,7 @@ impl Store {
         let covers_process = replica.entries().budget.covers_process();
         let resident_bytes = if covers_process { self.resident_bytes() } else { None };
         replica.follow_memory(self.0.clients.connection_bytes(), resident_bytes.map(|bytes| bytes as usize));
+        self.0.clients.pool.note_spare(replica.entries().spare_memory());
         if held.repacking.is_none() && replica.entries().needs_repacking() {
             held.repacking = Some(replica.stored.entries.begin_repacking());
             self.0.timers.notify_one();

@@ -14,7 +14,7 @@ use crate::clients::repeating::Repetition;
 use crate::clients::sharing::{self, Route};
 use crate::commands::split::Command;
 use crate::wire::replies::BatchAnswers;
-use crate::wire::{Batch, COMMANDS_MAX, ProgramStart, Tickets};
+use crate::wire::{Batch, COMMANDS_MAX, ProgramStart, Senders, Tickets};
 
 /// Soft limit for one batch, like [`COMMANDS_MAX`]. Beyond it, only commands at the same key hash are added.
 const BATCH_BYTES_MAX: usize = 1 << 20;
@@ -33,11 +33,21 @@ pub(crate) struct Part<'a> {
     pub(super) answer: usize,
     /// See [`signals`](crate::owner::signals). The same for all parts at its key hash.
     pub(super) is_early: bool,
+    /// For the replies of its step, if its owner has asked for an allowance.
+    pub(super) needed_bytes: usize,
 }
 
 impl<'a> Part<'a> {
     pub(crate) fn new(of: &'a Keyed, part: usize, key_hash: KeyHash, answer: usize, is_early: bool) -> Self {
-        Self { key_hash, command: &of.parts[part], of, repetition: Repetition::Never, answer, is_early }
+        Self {
+            key_hash,
+            command: &of.parts[part],
+            of,
+            repetition: Repetition::Never,
+            answer,
+            is_early,
+            needed_bytes: 0,
+        }
     }
 
     pub(super) fn is_read(&self) -> bool {
@@ -89,6 +99,11 @@ impl<'a> OwnerBatch<'a> {
         self.parts.len() >= COMMANDS_MAX || self.bytes >= BATCH_BYTES_MAX
     }
 
+    /// For the longest replies of one step, as far as its owner has told.
+    pub(super) fn needed_bytes(&self) -> usize {
+        self.parts.iter().map(|part| part.needed_bytes).max().unwrap_or(0)
+    }
+
     fn is_read(&self) -> bool {
         self.parts.iter().all(Part::is_read)
     }
@@ -133,6 +148,7 @@ impl<'a> OwnerBatch<'a> {
         database: u8,
         watched: &[(Bytes, u64)],
         may_share: bool,
+        allowance: Option<usize>,
     ) -> Result<BatchAnswers, Failure> {
         let is_shared = may_share && !self.is_program && !self.is_early() && sharing::takes(redis, self.commands());
         if is_shared && let Some(owner) = self.owner {
@@ -140,7 +156,7 @@ impl<'a> OwnerBatch<'a> {
             return Ok(Some(sharing::ask(redis, route, self.commands(), &self.tickets()).await?.into_vec()));
         }
         let batch = batch_of(database, watched, self.parts.iter().map(|part| part.command));
-        let replies = Box::pin(self.send_alone(redis, batch)).await?;
+        let replies = Box::pin(self.send_alone(redis, batch, allowance)).await?;
         let has_several_programs = self.is_program && self.starts().nth(1).is_some();
         // Without the first answer, asking again could continue forever.
         let is_valid =
@@ -148,11 +164,19 @@ impl<'a> OwnerBatch<'a> {
         if is_valid { Ok(replies) } else { Err(Failure::other_release()) }
     }
 
-    async fn send_alone<'b>(&'b self, redis: &Redis, mut batch: Batch<'b>) -> Result<BatchAnswers, Failure> {
+    async fn send_alone<'b>(
+        &'b self,
+        redis: &Redis,
+        mut batch: Batch<'b>,
+        allowance: Option<usize>,
+    ) -> Result<BatchAnswers, Failure> {
+        // A script cannot tell in advance what it will return.
+        let allowance = allowance.filter(|_| redis.has_patches() && !self.is_program);
+        let senders = Senders { tickets: self.tickets(), is_early: self.is_early(), allowance, ..Senders::default() };
         let tag = Bytes::copy_from_slice(self.routing_key(batch.database, 0));
         let further_programs = self.further_programs(batch.database);
         let send = |batch: &Batch<'_>| {
-            let body = batch.encode_with(&redis.calls().clock, &self.tickets(), self.is_early(), &further_programs);
+            let body = batch.encode_with(&redis.calls().clock, &senders, &further_programs);
             call(redis.calls(), tag.clone(), body, self.is_read())
         };
         if redis.has_queues() {

@@ -31,6 +31,12 @@ pub(super) struct Transaction {
     pub(super) is_invalid: bool,
 }
 
+impl Transaction {
+    pub(super) fn bytes(&self) -> usize {
+        self.quota.memory()
+    }
+}
+
 /// The keys since `WATCH`.
 #[derive(Default)]
 pub(super) struct Watched {

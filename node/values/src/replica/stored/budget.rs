@@ -117,6 +117,10 @@ impl Budget {
         self.counted_max(level).saturating_sub(self.other_bytes)
     }
 
+    pub(crate) fn spare(self, entry_bytes: usize) -> usize {
+        self.room().saturating_sub(entry_bytes + self.other_bytes)
+    }
+
     /// At 1, clients can add nothing.
     pub(crate) fn fill(self, entry_bytes: usize) -> f64 {
         match self.counted_max(Level::Clients) {

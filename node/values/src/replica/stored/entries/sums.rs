@@ -133,6 +133,11 @@ impl Entries {
         self.sums.memory() + room.memory() <= self.budget.limit(level)
     }
 
+    /// What is left of the whole budget.
+    pub(crate) fn spare_memory(&self) -> usize {
+        self.budget.spare(self.sums.memory())
+    }
+
     /// Whether the store would still be beyond the level of clients if this much more came, and that much went.
     pub(crate) fn stays_beyond_limits(&self, coming: Room, going: Room) -> bool {
         let values = self.sums.values;

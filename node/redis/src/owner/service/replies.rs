@@ -1,0 +1,55 @@
+//! Keeps the replies of a batch within the memory that its client's node and this one have reserved for them.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use swimring_values::store::pool::{Permit, Pool, Stage};
+use swimring_values::store::{Caller, Store};
+
+use super::prepared::Prepared;
+use crate::commands::refusal::OwnerRefusal;
+use crate::commands::reply_size::reply_bytes;
+use crate::commands::run::Database;
+use crate::wire::{ANSWER_BYTES_MAX, REPLY_COPIES, Senders};
+
+/// Well within the deadline of a call. The client's node then asks again.
+const WAIT_MAX: Duration = Duration::from_secs(2);
+
+/// Waits for the memory that a long allowance needs here. Lowers the allowance if that does not come.
+pub(super) async fn reserve(pool: &Pool, senders: &mut Senders) -> Option<Permit> {
+    let allowance = senders.allowance.filter(|bytes| *bytes > ANSWER_BYTES_MAX)?;
+    let permit = pool.permit(Stage::Serving);
+    let bytes = allowance.saturating_mul(REPLY_COPIES).min(pool.request_bytes_max());
+    let is_reserved = Box::pin(tokio::time::timeout(WAIT_MAX, permit.reserve(bytes))).await.is_ok();
+    senders.allowance = Some(if is_reserved { bytes / REPLY_COPIES } else { ANSWER_BYTES_MAX });
+    Some(permit)
+}
+
+/// Lets encoded replies keep their permit until they are dropped.
+pub(super) fn with_permit(encoded: Bytes, permit: Option<Permit>) -> Bytes {
+    struct Permitted {
+        encoded: Bytes,
+        _permit: Permit,
+    }
+
+    impl AsRef<[u8]> for Permitted {
+        fn as_ref(&self) -> &[u8] {
+            &self.encoded
+        }
+    }
+
+    let Some(permit) = permit else { return encoded };
+    permit.set(encoded.len());
+    Bytes::from_owner(Permitted { encoded, _permit: permit })
+}
+
+/// About how much memory the replies of one step will take.
+pub(super) fn expected_bytes(database: &mut Database<'_, Caller>, step: &[Prepared<'_>]) -> usize {
+    step.iter().map(|command| reply_bytes(database, &command.arguments)).sum()
+}
+
+/// For a step whose replies exceed the allowance of its batch.
+pub(super) fn refusal(store: &Store, bytes: usize) -> OwnerRefusal {
+    let may_fit = bytes * REPLY_COPIES <= store.client_memory().pool.request_bytes_max();
+    if may_fit { OwnerRefusal::NeedsMemory(bytes) } else { OwnerRefusal::ReplyTooLong }
+}

@@ -1,0 +1,195 @@
+//! The part of a node's budget for bytes in flight. Tasks wait here for what the [ledger] decides.
+
+use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU64, AtomicUsize};
+use std::task::{Poll, Waker};
+
+use swimring_runtime::lock::Lock;
+
+pub use self::ledger::Stage;
+use self::ledger::{Account, Ledger};
+
+mod ledger;
+
+/// The capacity of a node without a budget.
+const DEFAULT_CAPACITY: usize = 512 << 20;
+/// Two copies of the longest value fit, however full a node is.
+const REQUEST_BYTES_MIN: usize = 36 << 20;
+
+/// Clones share the memory.
+#[derive(Clone, Debug)]
+pub struct Pool(Arc<Shared>);
+
+#[derive(Debug)]
+struct Shared {
+    state: Lock<State>,
+    /// What the store leaves of its budget.
+    spare_bytes: AtomicUsize,
+}
+
+#[derive(Debug)]
+struct State {
+    ledger: Ledger,
+    wakers: BTreeMap<Account, Waker>,
+}
+
+impl Default for Pool {
+    fn default() -> Self {
+        let state = State { ledger: Ledger::new(DEFAULT_CAPACITY), wakers: BTreeMap::new() };
+        Self(Arc::new(Shared { state: Lock::new(state), spare_bytes: AtomicUsize::new(usize::MAX) }))
+    }
+}
+
+impl Pool {
+    /// It holds nothing yet.
+    pub fn permit(&self, stage: Stage) -> Permit {
+        Permit { pool: self.clone(), stage, number: AtomicU64::new(CLOSED) }
+    }
+
+    pub fn capacity(&self) -> usize {
+        self.0.state.lock().ledger.capacity
+    }
+
+    /// A request that needs more would take the node beyond its budget, even if it were the only one.
+    pub fn request_bytes_max(&self) -> usize {
+        self.0.spare_bytes.load(Relaxed).max(REQUEST_BYTES_MIN)
+    }
+
+    pub(super) fn taken(&self) -> usize {
+        self.0.state.lock().ledger.taken()
+    }
+
+    pub(super) fn set_capacity(&self, bytes: usize) {
+        self.change(|ledger| ledger.capacity = bytes);
+    }
+
+    pub(super) fn note_spare(&self, bytes: usize) {
+        self.0.spare_bytes.store(bytes, Relaxed);
+    }
+
+    fn change<T>(&self, change: impl FnOnce(&mut Ledger) -> T) -> T {
+        let State { ledger, wakers } = &mut *self.0.state.lock();
+        let changed = change(ledger);
+        while let Some(account) = ledger.poll_decision() {
+            if let Some(waker) = wakers.remove(&account) {
+                waker.wake();
+            }
+        }
+        changed
+    }
+}
+
+/// The number of a permit that has no account.
+const CLOSED: u64 = 0;
+
+/// The memory of one client or one call at one stage. It has an account while it holds some, or waits. One task uses it at a time.
+#[derive(Debug)]
+pub struct Permit {
+    pool: Pool,
+    stage: Stage,
+    number: AtomicU64,
+}
+
+impl Permit {
+    pub fn pool(&self) -> &Pool {
+        &self.pool
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.account().map_or(0, |account| self.pool.0.state.lock().ledger.held_by(account))
+    }
+
+    /// For memory that is allocated already, or freed.
+    pub fn set(&self, bytes: usize) {
+        if bytes > 0 {
+            self.change(|ledger, account| ledger.set(account, bytes));
+        } else if let Some(account) = self.account() {
+            self.number.store(CLOSED, Relaxed);
+            self.pool.change(|ledger| ledger.close(account));
+        }
+    }
+
+    /// Returns whether it holds so many bytes now. Unlike [`reserve`](Self::reserve), this never exceeds the capacity.
+    pub fn try_reserve(&self, bytes: usize) -> bool {
+        let is_reserved = self.change(|ledger, account| ledger.try_grow(account, bytes));
+        if !is_reserved {
+            self.close_if_empty();
+        }
+        is_reserved
+    }
+
+    /// Waits until it holds so many bytes.
+    pub async fn reserve(&self, bytes: usize) {
+        self.wait(|ledger, account| ledger.request(account, bytes), |ledger, account| !ledger.is_waiting(account))
+            .await;
+    }
+
+    /// For a client that has stalled. Waits until others need its memory.
+    pub async fn displaced(&self) {
+        self.wait(Ledger::note_stalled, Ledger::is_displaced).await;
+    }
+
+    fn account(&self) -> Option<Account> {
+        Some(Account(self.stage, self.number.load(Relaxed))).filter(|account| account.1 != CLOSED)
+    }
+
+    fn change<T>(&self, change: impl FnOnce(&mut Ledger, Account) -> T) -> T {
+        self.pool.change(|ledger| {
+            let account = self.account().unwrap_or_else(|| ledger.open(self.stage));
+            self.number.store(account.1, Relaxed);
+            change(ledger, account)
+        })
+    }
+
+    /// An empty account would still be older than others, and keep a large request waiting.
+    fn close_if_empty(&self) {
+        if self.bytes() == 0 {
+            self.set(0);
+        }
+    }
+
+    async fn wait(&self, begin: impl FnOnce(&mut Ledger, Account), is_over: impl Fn(&Ledger, Account) -> bool) {
+        let account = self.change(|ledger, account| {
+            begin(ledger, account);
+            account
+        });
+        let _waiting = Waiting { permit: self, account };
+        let poll = poll_fn(|context| {
+            let mut state = self.pool.0.state.lock();
+            if is_over(&state.ledger, account) {
+                return Poll::Ready(());
+            }
+            state.wakers.insert(account, context.waker().clone());
+            Poll::Pending
+        });
+        poll.await;
+    }
+}
+
+impl Drop for Permit {
+    fn drop(&mut self) {
+        self.set(0);
+    }
+}
+
+/// Ends a wait, also if its task stops waiting.
+struct Waiting<'a> {
+    permit: &'a Permit,
+    account: Account,
+}
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        let Self { permit, account } = *self;
+        permit.pool.0.state.lock().wakers.remove(&account);
+        // It is about to be freed, so that no further account has to be displaced.
+        if permit.pool.0.state.lock().ledger.is_displaced(account) {
+            permit.set(0);
+        }
+        permit.pool.change(|ledger| ledger.withdraw(account));
+        permit.close_if_empty();
+    }
+}
