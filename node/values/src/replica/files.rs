@@ -102,22 +102,23 @@ impl<W> Replica<W> {
             Mode::Moving(moving) => moving,
             Mode::Epochs(epochs, _) => {
                 let mut entries = reader.entries.take_group(group);
-                for change in &mut entries {
-                    self.saving.restore_deadline(now, &self.stored, change, taking);
+                for saved in &mut entries {
+                    self.saving.restore_deadline(now, &self.stored, &mut saved.change, taking);
                 }
                 epochs.take_saved(now, &mut self.stored, group as u16, reader.positions.as_ref(), entries);
                 return 0;
             }
         };
         let mut left_out = 0;
-        for mut change in reader.entries.take_group(group) {
-            if taking.doubts(&change) && !moving.outages.gaps().cover(change.place, change.copies) {
+        for mut saved in reader.entries.take_group(group) {
+            let change = &mut saved.change;
+            if taking.doubts(change) && !moving.outages.gaps().cover(change.place, change.copies) {
                 left_out += usize::from(!change.is_deleted);
                 self.saving.note_left_out();
                 continue;
             }
-            self.saving.restore_deadline(now, &self.stored, &mut change, taking);
-            moving.take_saved_entry(now, &mut self.stored, change);
+            self.saving.restore_deadline(now, &self.stored, change, taking);
+            moving.take_saved_entry(now, &mut self.stored, saved);
         }
         left_out
     }

@@ -18,6 +18,8 @@ mod reading;
 
 /// After so many bytes, the next file begins. A start reads one file at a time into memory.
 const FILE_BYTES_MAX: u64 = 32 << 20;
+/// The same under a small budget.
+const FILE_BYTES_MIN: u64 = 4 << 20;
 /// Each start begins a file. Each counts as so many bytes more, so that small ones do not pile up.
 const FILE_WEIGHT_BYTES: u64 = 256 << 10;
 /// What is appended to the names of files that are kept for the operator.
@@ -75,12 +77,18 @@ pub(super) struct Files {
     /// The number of the last file of the last complete rewrite, if this process has made one.
     rewritten_until: u64,
     next_number: u64,
+    file_bytes_max: u64,
     overruled: Option<aside::Overruled>,
     /// How many bytes were damaged when the files were read.
     pub(super) damaged_bytes: u64,
 }
 
 impl Files {
+    /// Keeps new files so short that a start has room for one beside a full store.
+    pub(super) fn fit_into(&mut self, spare_bytes: usize) {
+        self.file_bytes_max = (spare_bytes as u64 / 2).clamp(FILE_BYTES_MIN, FILE_BYTES_MAX);
+    }
+
     pub(super) fn bytes(&self) -> u64 {
         self.files.iter().filter(|file| !file.is_removed).map(|file| file.bytes).sum()
     }
@@ -174,7 +182,7 @@ impl Files {
         let bytes = batch.encode(file.name.marker, earlier.collect());
         self.directory.append(&file.name.to_string(), file.bytes, &bytes)?;
         file.bytes += bytes.len() as u64;
-        self.is_open = file.bytes < FILE_BYTES_MAX;
+        self.is_open = file.bytes < self.file_bytes_max;
         if ends_rewrite { self.end_rewrite() } else { Ok(()) }
     }
 

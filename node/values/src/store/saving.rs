@@ -141,7 +141,8 @@ pub(super) struct Writer {
 }
 
 impl Writer {
-    pub(super) fn new(store: Store, saving: Arc<Saving>, node: Host, files: Files, hash_sample: u64) -> Self {
+    pub(super) fn new(store: Store, saving: Arc<Saving>, node: Host, mut files: Files, hash_sample: u64) -> Self {
+        files.fit_into(store.client_memory().pool.capacity());
         let size = files.size();
         let files = Arc::new(Lock::new(files));
         Self {

@@ -18,7 +18,7 @@ use crate::replica::stored::collection::Collection;
 use crate::replica::stored::copies::demanded_copies;
 use crate::replica::stored::counter::KEYS_WITH_KINDS;
 use crate::replica::stored::encoding::Item;
-use crate::replica::stored::entries::{Assembled, Change, Edited, Merged, Room};
+use crate::replica::stored::entries::{Assembled, Change, Edited, Merged, Room, SavedEntry};
 use crate::replica::stored::patch;
 use crate::replica::stored::positions::{Bundle, Position, PositionNote, Positions, Replacement};
 use crate::replica::transfer::Priority;
@@ -270,10 +270,14 @@ impl<W> Epochs<W> {
         arcs
     }
 
-    /// Only in an unstamped arc can the key have an entry already.
-    fn merge(&mut self, now: Instant, stored: &mut Stored<W>, change: Change) {
+    fn note_arrival(&mut self, now: Instant, stored: &mut Stored<W>, change: &Change) {
         stored.hear_version(now, change.version);
         self.wanted_copies = self.wanted_copies.max(demanded_copies(change.content.key(), change.copies));
+    }
+
+    /// Only in an unstamped arc can the key have an entry already.
+    fn merge(&mut self, now: Instant, stored: &mut Stored<W>, change: Change) {
+        self.note_arrival(now, stored, &change);
         let theirs = (change.version, change.is_deleted, change.content.value());
         if stored.entries.compare(change.place, change.content.key(), theirs) == Merged::Newer {
             // Opening it later would hold up all commands.
@@ -297,7 +301,7 @@ impl<W> Epochs<W> {
         stored: &mut Stored<W>,
         group: u16,
         saved: Option<&Positions>,
-        entries: Vec<Change>,
+        entries: Vec<SavedEntry>,
     ) {
         let saved = saved.filter(|saved| saved.scheme == self.positions.scheme);
         let mut wanted = Arcs::default();
@@ -306,8 +310,12 @@ impl<W> Epochs<W> {
             wanted.add(&self.make_way(stored, group, bundle.position, &bundle.arcs));
         }
         let unwanted = self.positions.arcs_where(group, Position::is_stamped).without(&wanted);
-        for change in entries {
-            if !unwanted.has(self.positions.arc_of(change.place).number) {
+        for saved in entries {
+            if unwanted.has(self.positions.arc_of(saved.change.place).number) {
+                continue;
+            }
+            self.note_arrival(now, stored, &saved.change);
+            if let Some(change) = stored.entries.adopt_if_large(saved) {
                 self.merge(now, stored, change);
             }
         }

@@ -7,7 +7,7 @@ use super::Moving;
 use crate::replica::outages::Losses;
 use crate::replica::stored::Stored;
 use crate::replica::stored::encoding::Item;
-use crate::replica::stored::entries::Change;
+use crate::replica::stored::entries::{Change, SavedEntry};
 use crate::replica::stored::log::Checkpoint;
 use crate::replica::stored::past::Coverage;
 use crate::replica::stored::versions::written_at;
@@ -49,8 +49,9 @@ impl<W> Moving<W> {
         self.awaits_files
     }
 
-    pub(crate) fn take_saved_entry(&mut self, now: Instant, stored: &mut Stored<W>, change: Change) {
-        stored.versions.raise_to(written_at(change.version));
+    pub(crate) fn take_saved_entry(&mut self, now: Instant, stored: &mut Stored<W>, saved: SavedEntry) {
+        stored.versions.raise_to(written_at(saved.change.version));
+        let Some(change) = stored.entries.adopt_if_large(saved) else { return };
         if stored.entries.find(change.place, change.content.key()).is_none() {
             return stored.entries.replace(change);
         }

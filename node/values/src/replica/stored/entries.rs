@@ -31,6 +31,7 @@ pub(crate) use self::open::{Assembled, Edited};
 pub use self::ranks::rank_of;
 #[cfg(feature = "store")]
 pub(crate) use self::repacking::RepackCursor;
+pub(crate) use self::saving::SavedEntry;
 #[doc(hidden)]
 pub use self::snapshots::SNAPSHOT_KEPT_FOR;
 pub(crate) use self::sums::Room;

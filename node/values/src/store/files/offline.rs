@@ -76,10 +76,11 @@ impl SavedValues {
     fn merge(&mut self, mut series: Series) {
         let written = series.saved().facts.written.unwrap_or_default();
         for group in 0..1 << GROUPS_LOG2 {
-            for mut change in series.reader.entries.take_group(group) {
+            for mut saved in series.reader.entries.take_group(group) {
+                saved.change.expires = saved.change.expires.map(|deadline| time_of_day_of(deadline, written));
+                let Some(change) = self.entries.adopt_if_large(saved) else { continue };
                 let theirs = (change.version, change.is_deleted, change.content.value());
                 if self.entries.compare(change.place, change.content.key(), theirs) == Merged::Newer {
-                    change.expires = change.expires.map(|deadline| time_of_day_of(deadline, written));
                     self.entries.replace(change);
                 }
             }

@@ -10,7 +10,7 @@ use swimring_membership::ordered::sort;
 use swimring_runtime::transport::system::{SaveDirectory, System};
 
 use super::aside::set_of;
-use super::{DAMAGED, File, Files};
+use super::{DAMAGED, FILE_BYTES_MAX, File, Files};
 use crate::replica::saving::blocks::FileName;
 use crate::replica::saving::notes::Stamp;
 use crate::replica::saving::reading::{Ending, Reader, ending};
@@ -62,6 +62,7 @@ impl Files {
             is_rewriting: false,
             rewritten_until: 0,
             next_number: numbers.max().unwrap_or(0).saturating_add(1),
+            file_bytes_max: FILE_BYTES_MAX,
             overruled: None,
             damaged_bytes: 0,
         };
@@ -78,7 +79,9 @@ impl Files {
     /// Reads the files of one node.
     fn read_series(&mut self, names: &[FileName]) -> io::Result<Series> {
         let node = names[0].node.clone();
-        let stamped = self.last_stamp(names)?;
+        // The page faults of a new buffer for each file would take longer than reading it.
+        let mut buffer = Vec::new();
+        let stamped = self.last_stamp(names, &mut buffer)?;
         let mut expected = Vec::new();
         let mut later = names;
         if let Some((at, stamp)) = &stamped {
@@ -97,8 +100,6 @@ impl Files {
 
         let reader = Reader::new(Instant::ORIGIN, Duration::ZERO, self.system.seed(), content);
         let mut series = Series { node, reader, stamp: stamped.map(|(_, stamp)| stamp), is_damaged: false };
-        // The page faults of a new buffer for each file would take longer than reading it.
-        let mut buffer = Vec::new();
         for mut file in expected {
             if names.contains(&file.name) {
                 self.replay(&mut file, &mut series, &mut buffer)?;
@@ -118,11 +119,10 @@ impl Files {
     }
 
     /// The last stamp of a series, and the position of its file. `None` if 0.1.2 has written the last checkpoint.
-    fn last_stamp(&self, names: &[FileName]) -> io::Result<Option<(usize, Stamp)>> {
+    fn last_stamp(&self, names: &[FileName], bytes: &mut Vec<u8>) -> io::Result<Option<(usize, Stamp)>> {
         for (at, name) in names.iter().enumerate().rev() {
-            let mut bytes = Vec::new();
-            self.read_file(name, &mut bytes)?;
-            match ending(name.marker, &bytes) {
+            self.read_file(name, bytes)?;
+            match ending(name.marker, bytes) {
                 Ending::Stamped(stamp) => return Ok(Some((at, stamp))),
                 Ending::Unstamped => break,
                 Ending::Torn => {}

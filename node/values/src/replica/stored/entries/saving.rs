@@ -7,7 +7,8 @@ use swimring_membership::Instant;
 use swimring_ring::KeyHash;
 
 use super::group::Group;
-use super::{Change, Entries, Entry};
+use super::{Assembled, Change, Entries, Entry, LARGE_BYTES_MIN};
+use crate::replica::stored::collection::Collection;
 use crate::replica::stored::encoding::bytes_of;
 use crate::replica::stored::log::Draft;
 
@@ -87,14 +88,43 @@ impl Entries {
         self.find(entry.key_hash, entry.content.key()).is_none()
     }
 
-    /// Removes and returns all entries of a group, as changes.
-    pub(crate) fn take_group(&mut self, group: usize) -> Vec<Change> {
+    /// Removes and returns all entries of a group.
+    pub(crate) fn take_group(&mut self, group: usize) -> Vec<SavedEntry> {
         let Group { entries, next_expiry, .. } = std::mem::take(&mut self.groups[group]);
         self.schedule(group, next_expiry);
-        let change = |entry: Entry| {
+        let take = |entry: Entry| {
             self.sums.count(&entry, -1);
-            entry.into_change()
+            SavedEntry::of(entry)
         };
-        entries.into_iter().map(change).collect()
+        entries.into_iter().map(take).collect()
+    }
+
+    /// Stores a large collection as it is if its key has no entry. Returns any other entry with its whole value.
+    pub(crate) fn adopt_if_large(&mut self, SavedEntry { change, large }: SavedEntry) -> Option<Change> {
+        let Some(collection) = large else { return Some(change) };
+        let is_new = self.find(change.place, change.content.key()).is_none();
+        let entry = Assembled::of(collection).into_entry(change);
+        if !is_new {
+            return Some(entry.into_change());
+        }
+        self.replace_by(entry);
+        None
+    }
+}
+
+/// An entry on its way from the files into a store.
+pub(crate) struct SavedEntry {
+    pub(crate) change: Change,
+    /// It stays in its leaves, because its whole value would take twice its memory again. `change` then has only its kind.
+    large: Option<Collection>,
+}
+
+impl SavedEntry {
+    fn of(entry: Entry) -> Self {
+        let Some(collection) = entry.collection().filter(|collection| collection.whole_bytes() >= LARGE_BYTES_MIN)
+        else {
+            return Self { change: entry.into_change(), large: None };
+        };
+        Self { change: entry.head(), large: Some(collection.clone()) }
     }
 }

@@ -9,7 +9,7 @@ use swimring_membership::Instant;
 use swimring_ring::KeyHash;
 
 use super::open::Assembled;
-use super::{Change, Entries, Entry};
+use super::{Entries, Entry};
 use crate::replica::stored::budget::allocated;
 
 /// How long a snapshot is kept after its last use. A large collection may take that long to reach its file.
@@ -66,9 +66,7 @@ impl Snapshots {
 }
 
 fn copy_of(entry: &Entry) -> Entry {
-    let Entry { key_hash: place, version, writes, copies, is_deleted, .. } = *entry;
-    let content = entry.content().clone();
-    let head = Change { place, content, version, expires: entry.expires(), writes, copies, is_deleted };
+    let head = entry.head();
     match entry.collection() {
         Some(collection) => Assembled::of(collection.clone()).into_entry(head),
         None => Entry::of(head),
@@ -130,7 +128,7 @@ impl Entries {
 mod tests {
     use swimring_membership::codec::Slice;
 
-    use super::super::{Edited, KeyValue, StoreLimits};
+    use super::super::{Change, Edited, KeyValue, StoreLimits};
     use super::*;
     use crate::replica::stored::cells::Layout;
     use crate::replica::stored::collection::{Collection, Edit, Kind, encode_edits};

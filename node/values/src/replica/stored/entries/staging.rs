@@ -6,6 +6,12 @@ use super::content::Content;
 use super::{Change, Entries, Entry, KeyValue};
 
 impl Entry {
+    /// A copy. Of an open collection, its value has only the kind.
+    pub(super) fn head(&self) -> Change {
+        let Self { key_hash: place, version, writes, copies, is_deleted, .. } = *self;
+        Change { place, content: self.content().clone(), version, expires: self.expires(), writes, copies, is_deleted }
+    }
+
     pub(crate) fn into_change(self) -> Change {
         let expires = self.expires();
         let Self { key_hash, version, writes, copies, is_deleted, .. } = self;
