@@ -18,7 +18,7 @@ use super::{ANSWER_TOO_LONG, CALL_TIMEOUT_MAX};
 use crate::telemetry::metrics;
 use crate::transport::stream_limits::LARGE_BODIES_MAX;
 
-/// How much memory a large body gets before it has arrived. A buffer that grows is copied.
+/// How much memory a large body gets before it has arrived. It then gets all, because a buffer that grows is copied.
 const RESERVED_BYTES_MAX: usize = 1 << 20;
 /// Timeout for sending or receiving a large body: no call waits longer.
 pub(super) const LARGE_TIMEOUT: Duration = CALL_TIMEOUT_MAX;
@@ -140,8 +140,7 @@ pub(super) async fn read_response<'a>(
     }
 }
 
-/// Reads a body of `length` bytes, and allocates little more than what has arrived. Calls `on_progress` after each part, which returns
-/// whether the rest is still wanted.
+/// Reads a body of `length` bytes. Calls `on_progress` after each part, which returns whether the rest is still wanted.
 pub(super) async fn read_body(
     stream: &mut RecvStream,
     length: usize,
@@ -150,13 +149,14 @@ pub(super) async fn read_body(
     let mut body = Vec::with_capacity(length.min(RESERVED_BYTES_MAX));
     while body.len() < length {
         let chunk = stream.read_chunk(length - body.len(), true).await.ok()??;
+        if body.len() + chunk.bytes.len() > body.capacity() {
+            body.reserve_exact(length - body.len());
+        }
         body.extend_from_slice(&chunk.bytes);
         if !on_progress() {
             return None;
         }
     }
-    // A body that is kept must not take more memory than is accounted for it.
-    body.shrink_to_fit();
     Some(body)
 }
 
