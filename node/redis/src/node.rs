@@ -13,7 +13,8 @@ pub use crate::clients::context::Redis;
 use crate::clients::{listing, renames};
 use crate::owner::waiting::{self, Waiter};
 use crate::owner::{Resources, key_listing, keyspace, known_scripts, service};
-use crate::transfer::{export, import};
+use crate::transfer::export::{self, pieces};
+use crate::transfer::import;
 use crate::wire::{self, parcels};
 
 /// The Redis part of a node that does not run yet.
@@ -35,7 +36,12 @@ impl RedisSetup {
             node.add_service(key_listing::SERVICE, key_listing::service(store.clone()));
             node.add_service(renames::SERVICE, renames::service(store.clone()));
             node.add_service(keyspace::SERVICE, keyspace::service(store.clone()));
-            node.add_service(export::SERVICE, export::service(store.clone(), resources.parcels.clone()));
+            let waiting = pieces::Waiting::default();
+            node.add_service(
+                export::SERVICE,
+                export::service(store.clone(), waiting.clone(), resources.parcels.clone()),
+            );
+            node.add_service(pieces::SERVICE, pieces::service(store.clone(), waiting, resources.parcels.clone()));
             node.add_service(
                 export::holders::SERVICE,
                 export::holders::service(store.clone(), resources.parcels.clone()),

@@ -50,9 +50,21 @@ impl Failed {
 
 /// Decodes the answer of a member.
 fn answer_of<T: DeserializeOwned>(node: &Host, member: NodeId, outcome: Outcome<Bytes>) -> Result<T, Failed> {
+    answer_with_appendix(node, member, outcome).map(|(answer, ())| answer)
+}
+
+/// Also decodes a field that later releases append.
+fn answer_with_appendix<T: DeserializeOwned, A: DeserializeOwned + Default>(
+    node: &Host,
+    member: NodeId,
+    outcome: Outcome<Bytes>,
+) -> Result<(T, A), Failed> {
     let about = |what: &str| format!("the member {} {what}", name_of(&node.view(), member));
     match outcome {
-        Outcome::Ok(body) => codec::decode_huge(&body).map_err(|_| Failed::ForGood(about("runs another release"))),
+        Outcome::Ok(body) => match codec::decode_huge_prefix(&body) {
+            Ok((answer, mut appended)) => Ok((answer, codec::decode_appended(&mut appended))),
+            Err(_) => Err(Failed::ForGood(about("runs another release"))),
+        },
         Outcome::Executed(why) => Err(Failed::ForGood(about(&format!("failed: {}", String::from_utf8_lossy(&why))))),
         Outcome::NotExecuted(no) if matches!(no.why(), Why::Refused(Refusal::NoService)) => {
             Err(Failed::ForGood(about(

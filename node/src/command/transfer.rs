@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+use bytes::Bytes;
 use clap::Subcommand;
 use hyper::{Method, StatusCode};
 use serde::Serialize;
@@ -104,6 +105,10 @@ impl Endpoint {
     }
 
     async fn ask<T: DeserializeOwned>(&self, path: &str, question: &impl Serialize) -> Result<T, Failure> {
+        codec::decode_huge(&self.ask_for_bytes(path, question).await?).map_err(cannot_parse)
+    }
+
+    async fn ask_for_bytes(&self, path: &str, question: &impl Serialize) -> Result<Bytes, Failure> {
         let Self { address, token } = self;
         let mut body = Vec::new();
         codec::encode(question, &mut body);
@@ -114,10 +119,13 @@ impl Endpoint {
         let response =
             response.map_err(|problem| Failure(REFUSED, format!("no answer from {address}: {problem:#}")))?;
         match response.status {
-            StatusCode::OK => codec::decode_huge(&response.body)
-                .map_err(|problem| Failure(INTERNAL_ERROR, format!("cannot parse the node's response: {problem}"))),
+            StatusCode::OK => Ok(response.body),
             StatusCode::NOT_FOUND => Err(Failure(REFUSED, client::UNKNOWN_COMMAND.into())),
             _ => Err(Failure(REFUSED, String::from_utf8_lossy(&response.body).trim_end().into())),
         }
     }
+}
+
+fn cannot_parse(problem: codec::Malformed) -> Failure {
+    Failure(INTERNAL_ERROR, format!("cannot parse the node's response: {problem}"))
 }

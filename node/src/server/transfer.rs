@@ -26,18 +26,34 @@ type Encoded = Result<Bytes, (StatusCode, String)>;
 struct Options {
     allow_dead: bool,
     replace: bool,
+    in_pieces: bool,
 }
 
 pub(super) fn router(node: Swimring, expected: usize) -> Router {
     let limit = DefaultBodyLimit::max(collection::BYTES_MAX + BATCH_BYTES_MAX);
     let export = move |node, options, body| page(node, options, body, expected);
-    Router::new().route("/data/export", post(export)).route("/data/import", post(batch).layer(limit)).with_state(node)
+    Router::new()
+        .route("/data/export", post(export))
+        .route("/data/export/piece", post(piece))
+        .route("/data/import", post(batch).layer(limit))
+        .with_state(node)
 }
 
-/// Takes a [`Position`], and returns the [`Page`] that begins there.
+/// Takes a [`Position`], and returns the [`Page`] that begins there. With `in_pieces`, its large value follows.
 async fn page(State(node): State<Swimring>, Query(options): Query<Options>, body: Bytes, expected: usize) -> Encoded {
     let from: Position = codec::decode(&body).map_err(malformed)?;
-    Ok(encode(&export::page(&node.values, &from, expected, options.allow_dead).await.map_err(unavailable)?))
+    let encoded = if options.in_pieces {
+        export::page_in_pieces(&node.values, &from, expected, options.allow_dead).await.map(|page| encode(&page))
+    } else {
+        export::page(&node.values, &from, expected, options.allow_dead).await.map(|page| encode(&page))
+    };
+    encoded.map_err(unavailable)
+}
+
+/// Takes a large value and the position of an element, and returns the piece that begins there.
+async fn piece(State(node): State<Swimring>, body: Bytes) -> Encoded {
+    let (large, first) = codec::decode(&body).map_err(malformed)?;
+    export::piece(&node.host, &large, first).await.map_err(unavailable)
 }
 
 /// Takes a list of records, and returns a [`Verdict`] for each.

@@ -18,7 +18,7 @@ use swimring::{Copies, Encoding, Method, Store, Turn};
 
 use crate::harness::pair::Pair;
 use crate::harness::process::assert_fails;
-use crate::harness::redis::{REDIS, RedisServer, served, talk};
+use crate::harness::redis::{REDIS, RedisClient, RedisServer, served, talk};
 use crate::harness::testbed::start_all;
 use crate::harness::{TIMEOUT, Testbed, swimring, text, wait_for_agreement, wait_until};
 
@@ -349,4 +349,29 @@ fn redis_has_the_same_data_after_a_trip_through_a_cluster() {
     let left = loaded.client.call(&["TTL", "text1"]).number().unwrap();
     let expires = time::OffsetDateTime::now_utc().unix_timestamp() + left;
     assert!((expires - 4_102_444_800).abs() < 5, "{expires}");
+}
+
+#[test]
+fn large_collections_of_each_kind_are_exported_in_pieces_and_come_back_as_they_were() {
+    let testbed = Testbed::new();
+    let [a, b] = testbed.cluster(REDIS);
+    let mut client = RedisClient::of(&a);
+    for number in 1..=700 {
+        let text = format!("{number:03}").repeat(1_000 + number % 7);
+        let number = number.to_string();
+        client.call(&["RPUSH", "list", &text]);
+        client.call(&["HSET", "hash", &number, &text]);
+        client.call(&["SADD", "set", &text]);
+        client.call(&["ZADD", "zset", &number, &text]);
+        client.call(&["XADD", "stream", &number, "field", &text]);
+    }
+    let reads =
+        ["LRANGE list 0 -1", "HGETALL hash", "SMEMBERS set", "ZRANGE zset 0 -1 WITHSCORES", "XRANGE stream - +"];
+    let mut read_all = || reads.map(|read| client.call(&Vec::from_iter(read.split(' '))));
+    let before = read_all();
+    let file = &testbed.path_to("backup.rdb");
+    assert_eq!(report(&b.admin, &["export", file], 0)["redis_keys"], 5);
+    assert_eq!(talk(&a, "FLUSHALL"), "+OK");
+    report(&a.admin, &["import", file], 0);
+    assert!(read_all() == before);
 }

@@ -23,6 +23,32 @@ pub struct Writer<W> {
     buffer: Vec<u8>,
 }
 
+/// How far a [`Writer`] is with a collection.
+#[doc(hidden)]
+pub struct CollectionProgress {
+    kind: u8,
+    elements: usize,
+    written: usize,
+    /// Of a stream: how many entries each node has, those of the open node, and the highest id.
+    node_entries: usize,
+    open_node: Vec<Vec<u8>>,
+    last_id: StreamId,
+}
+
+impl CollectionProgress {
+    /// The position of the first element that is missing.
+    pub fn next_element(&self) -> Option<usize> {
+        (self.written < self.elements).then_some(self.written)
+    }
+}
+
+fn unknown_kind() -> io::Error {
+    io::Error::new(
+        io::ErrorKind::InvalidData,
+        "a later release has written one of the values; export with that release",
+    )
+}
+
 impl<W: Write> Writer<W> {
     /// Writes the header. `unix_s` is the time of day, which Redis shows when it loads the file.
     ///
@@ -51,8 +77,32 @@ impl<W: Write> Writer<W> {
                 Some(())
             }
         });
-        let unknown = "a later release has written one of the values; export with that release";
-        written.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, unknown))?;
+        written.ok_or_else(unknown_kind)?;
+        self.emit()
+    }
+
+    /// Begins a record whose value has only its kind. Its elements follow by [`write_piece`](Self::write_piece).
+    #[doc(hidden)]
+    pub fn begin_collection(
+        &mut self,
+        record: &Record,
+        elements: usize,
+        bytes: usize,
+    ) -> io::Result<CollectionProgress> {
+        let Some(KeyParts::Redis(database, key)) = KeyParts::of_any_length(&record.key.0) else {
+            return Err(unknown_kind());
+        };
+        let kind = self.head(database, key, record).ok_or_else(unknown_kind)?;
+        Ok(self.count(kind, elements, bytes))
+    }
+
+    /// `piece` has the next elements, in the form of a whole value.
+    #[doc(hidden)]
+    pub fn write_piece(&mut self, progress: &mut CollectionProgress, piece: &[u8]) -> io::Result<()> {
+        piece
+            .strip_prefix(&[progress.kind])
+            .and_then(|value| self.elements(progress, value))
+            .ok_or_else(unknown_kind)?;
         self.emit()
     }
 
@@ -76,6 +126,22 @@ impl<W: Write> Writer<W> {
     }
 
     fn key(&mut self, database: u8, key: &[u8], record: &Record) -> Option<()> {
+        let kind = self.head(database, key, record)?;
+        let value = &record.value.0[1..];
+        match kind {
+            STRING => self.string(value),
+            COUNTER => self.string(Counter::decode(value)?.value().to_string().as_bytes()),
+            _ => {
+                let (elements, _) = codec::decode_long_prefix(value).ok()?;
+                let mut progress = self.count(kind, elements, value.len());
+                self.elements(&mut progress, value)?;
+            }
+        }
+        Some(())
+    }
+
+    /// Writes what precedes the value of a key. Returns its kind.
+    fn head(&mut self, database: u8, key: &[u8], record: &Record) -> Option<u8> {
         if self.database.replace(database) != Some(database) {
             self.buffer.extend([code::SELECT, database]);
         }
@@ -83,7 +149,7 @@ impl<W: Write> Writer<W> {
             self.buffer.push(code::EXPIRES_MS);
             self.buffer.extend(expires_ms.to_le_bytes());
         }
-        let (&kind, value) = record.value.0.split_first()?;
+        let kind = *record.value.0.first()?;
         self.buffer.push(match kind {
             STRING | COUNTER => code::STRING,
             HASH => code::HASH,
@@ -94,22 +160,33 @@ impl<W: Write> Writer<W> {
             _ => return None,
         });
         self.string(key);
-        match kind {
-            STRING => self.string(value),
-            COUNTER => self.string(Counter::decode(value)?.value().to_string().as_bytes()),
-            STREAM => self.stream(value)?,
-            _ => self.collection(kind, value)?,
-        }
-        Some(())
+        Some(kind)
     }
 
-    fn collection(&mut self, kind: u8, value: &[u8]) -> Option<()> {
-        let (count, encoded) = codec::decode_long_prefix::<u64>(value).ok()?;
+    /// Writes the number of elements, or that of a stream's nodes. The first element of a stream is its header.
+    fn count(&mut self, kind: u8, elements: usize, bytes: usize) -> CollectionProgress {
+        let node_entries = (NODE_BYTES / (bytes / elements.max(1)).max(1)).max(1);
+        let count = if kind == STREAM { elements.saturating_sub(1).div_ceil(node_entries) } else { elements };
+        self.length(count as u64);
+        CollectionProgress { kind, elements, written: 0, node_entries, open_node: Vec::new(), last_id: StreamId::MIN }
+    }
+
+    /// `value` begins with the number of its elements.
+    fn elements(&mut self, progress: &mut CollectionProgress, value: &[u8]) -> Option<()> {
+        let (count, encoded) = codec::decode_long_prefix::<usize>(value).ok()?;
+        // Only a stream can be empty, and that has its header.
+        if count == 0 && progress.kind == STREAM || count > progress.elements - progress.written {
+            return None;
+        }
         let mut strings = strings(encoded);
-        self.length(count);
         for _ in 0..count {
+            progress.written += 1;
+            if progress.kind == STREAM {
+                self.stream_element(progress, strings.next()?);
+                continue;
+            }
             self.string(strings.next()?);
-            match kind {
+            match progress.kind {
                 HASH => self.string(strings.next()?),
                 SET => _ = strings.next()?,
                 SORTED_SET => self.buffer.extend(f64::from_be_bytes(strings.next()?.try_into().ok()?).to_le_bytes()),
@@ -119,27 +196,26 @@ impl<W: Write> Writer<W> {
         Some(())
     }
 
-    fn stream(&mut self, value: &[u8]) -> Option<()> {
-        let (_, encoded) = codec::decode_long_prefix::<u64>(value).ok()?;
-        let elements: Vec<&[u8]> = strings(encoded).collect();
-        let (header, entries) = elements.split_first()?;
-        let mut bytes = 0;
-        let fills_node = |entry: &&[u8]| {
-            bytes = if bytes < NODE_BYTES { bytes + entry.len() } else { entry.len() };
-            bytes >= NODE_BYTES
-        };
-        let nodes: Vec<&[&[u8]]> = entries.split_inclusive(fills_node).collect();
-        self.length(nodes.len() as u64);
-        for node in nodes {
+    fn stream_element(&mut self, progress: &mut CollectionProgress, element: &[u8]) {
+        progress.last_id = progress.last_id.max(StreamId::of(element));
+        let is_header = progress.written == 1;
+        let is_last = progress.written == progress.elements;
+        if !is_header {
+            progress.open_node.push(element.into());
+        }
+        if progress.open_node.len() == progress.node_entries || is_last && !is_header {
+            let node = Vec::from_iter(progress.open_node.iter().map(Vec::as_slice));
             self.string(&StreamId::of(node[0]).0.to_be_bytes());
-            self.string(&streams::pack(node));
+            self.string(&streams::pack(&node));
+            progress.open_node.clear();
         }
-        let last = StreamId::of(header).max(StreamId::of(elements.last()?));
-        let consumer_groups = 0;
-        for number in [entries.len() as u64, last.ms(), last.sequence(), consumer_groups] {
-            self.length(number);
+        if is_last {
+            let entries = progress.elements as u64 - 1;
+            let consumer_groups = 0;
+            for number in [entries, progress.last_id.ms(), progress.last_id.sequence(), consumer_groups] {
+                self.length(number);
+            }
         }
-        Some(())
     }
 
     fn auxiliary_field(&mut self, name: &[u8], value: &[u8]) {

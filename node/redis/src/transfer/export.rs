@@ -17,20 +17,24 @@ use swimring_runtime::host::Host;
 use swimring_runtime::service::{self, Request, ServiceError, handler};
 use swimring_values::encode;
 use swimring_values::node::Values;
+use swimring_values::replica::stored::collection::Collection;
 use swimring_values::replica::stored::counter::KEYS_WITH_KINDS;
 use swimring_values::replica::stored::entity::{MARK, is_removed};
 use swimring_values::replica::stored::entries::{Entries, Entry};
 use swimring_values::replica::{Access, GROUPS_LOG2};
 use swimring_values::store::{Replica, SavedValues, Store};
 
+pub use self::pieces::{LargeValue, piece};
+use self::pieces::{PIECE_BYTES, Waiting};
 pub use self::snapshots::SNAPSHOT_LOST;
 use self::snapshots::Snapshots;
-use super::{ANSWER_TIMEOUT, Failed, PATIENCE, answer_of};
+use super::{ANSWER_TIMEOUT, Failed, PATIENCE, answer_with_appendix};
 use crate::rdb::Record;
 use crate::wire::parcels::{self, Parcels};
 use crate::wire::unix_ms;
 
 pub(crate) mod holders;
+pub(crate) mod pieces;
 mod snapshots;
 
 pub(crate) const SERVICE: &str = "swimring.export";
@@ -58,6 +62,10 @@ pub struct Page {
     pub next: Option<Position>,
 }
 
+/// A page, and the collection of which one of its records has only the kind.
+pub type PageInPieces = (Page, Option<LargeValue>);
+
+/// Since 0.1.7, a flag may follow that asks for [pieces]. The [`LargeValue`] then follows the answer.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Question {
     /// The digest of the ring. An owner with another one answers `None`.
@@ -99,16 +107,24 @@ pub(super) enum Until {
     AfterFirst,
 }
 
-pub(crate) fn service(store: Store, parcels: Parcels) -> service::Entry {
+pub(crate) fn service(store: Store, waiting: Waiting, parcels: Parcels) -> service::Entry {
     let snapshots = Arc::new(Snapshots::of(store.clone()));
     let answer = move |request: Request| {
         let store = store.clone();
+        let waiting = waiting.clone();
         let parcels = parcels.clone();
         let snapshots = Arc::clone(&snapshots);
         async move {
-            let question = codec::decode_long(&request.body).map_err(|_| "this is not a question about values")?;
-            let answer = encode(&part(&store, &snapshots, &question).await.transpose()?);
+            let (question, mut appended) =
+                codec::decode_long_prefix(&request.body).map_err(|_| "this is not a question about values")?;
             let calls = store.calls().ok_or("the node has ended")?;
+            let in_pieces = codec::decode_appended(&mut appended);
+            let mut listing = Listing { in_pieces, ..Listing::new(&question, calls.clock.now()) };
+            let part = list(&store, &snapshots, &mut listing).await.transpose()?.map(|()| listing.part);
+            let answer = match listing.large.filter(|_| part.is_some()) {
+                Some((key, collection)) => encode(&(part, Some(waiting.keep(&calls, key, collection)))),
+                None => encode(&part),
+            };
             Ok::<_, ServiceError>(parcels.wrap(&calls, answer))
         }
     };
@@ -116,8 +132,8 @@ pub(crate) fn service(store: Store, parcels: Parcels) -> service::Entry {
 }
 
 /// Looks at each group by itself, so that no call waits long. `None`: this node has another ring.
-async fn part(store: &Store, snapshots: &Snapshots, question: &Question) -> Option<Result<Part, &'static str>> {
-    let mut listing = Listing::new(question, store.now()?);
+async fn list(store: &Store, snapshots: &Snapshots, listing: &mut Listing<'_>) -> Option<Result<(), &'static str>> {
+    let question = listing.question;
     let mut group = group_of(question.from.0);
     let me = store.calls()?.me.node;
     let named = snapshots::named_in(&question.from);
@@ -134,7 +150,7 @@ async fn part(store: &Store, snapshots: &Snapshots, question: &Question) -> Opti
         // Releases up to 0.1.5 ask all owners for such a page, and no former one.
         if named.is_some() {
             let has_taken_over = store.with(|replica| is_served(replica, KeyHash(question.from.0)))?;
-            return Some(if has_taken_over { Err(SNAPSHOT_LOST) } else { Ok(listing.part) });
+            return Some(if has_taken_over { Err(SNAPSHOT_LOST) } else { Ok(()) });
         }
         let added = store.with(|replica| {
             let serves = replica.serves_group(question.ring, group)?;
@@ -152,7 +168,7 @@ async fn part(store: &Store, snapshots: &Snapshots, question: &Question) -> Opti
             }
         }
     }
-    Some(Ok(listing.part))
+    Some(Ok(()))
 }
 
 struct Listing<'a> {
@@ -161,6 +177,9 @@ struct Listing<'a> {
     asked: Instant,
     part: Part,
     bytes: u64,
+    in_pieces: bool,
+    /// The key and the collection of the record that has only its kind.
+    large: Option<(Blob, Collection)>,
 }
 
 /// What a page has got of a group.
@@ -177,7 +196,8 @@ fn bytes_in_page(entry: &Entry) -> u64 {
 
 impl<'a> Listing<'a> {
     fn new(question: &'a Question, asked: Instant) -> Self {
-        Self { question, asked, part: Part { records: Vec::new(), until: Until::End }, bytes: 0 }
+        let part = Part { records: Vec::new(), until: Until::End };
+        Self { question, asked, part, bytes: 0, in_pieces: false, large: None }
     }
 
     /// The values of a group that the earlier pages have not had.
@@ -231,7 +251,15 @@ impl<'a> Listing<'a> {
 
     fn add(&mut self, all: &Entries, now: Instant, entry: &Entry) {
         let unix_ms_of = |at: Instant| self.question.unix_ms + at.since(self.asked).as_millis() as i64;
-        let record = record_of(all, now, entry, unix_ms_of);
+        let is_large = |collection: &&Collection| self.in_pieces && collection.whole_bytes() > PIECE_BYTES;
+        let record = match entry.collection().filter(is_large) {
+            Some(collection) => {
+                debug_assert!(self.large.is_none(), "a value above the length of a part is its only one");
+                self.large = Some((Blob(entry.content().key().into()), collection.clone()));
+                Some(record_with(entry, entry.content().value().into(), unix_ms_of))
+            }
+            None => record_of(all, now, entry, unix_ms_of),
+        };
         self.part.records.extend(record.map(|record| (entry.place().0, record)));
         self.bytes += bytes_in_page(entry);
     }
@@ -251,13 +279,17 @@ pub fn saved_records(saved: &SavedValues, unix_ms: u64) -> impl Iterator<Item = 
 }
 
 fn record_of(all: &Entries, now: Instant, entry: &Entry, unix_ms_of: impl Fn(Instant) -> i64) -> Option<Record> {
+    Some(record_with(entry, value_to_export(all, now, entry)?, unix_ms_of))
+}
+
+fn record_with(entry: &Entry, value: Vec<u8>, unix_ms_of: impl Fn(Instant) -> i64) -> Record {
     let key = entry.content().key();
-    Some(Record {
+    Record {
         key: Blob(key.into()),
-        value: Blob(value_to_export(all, now, entry)?),
+        value: Blob(value),
         expires_ms: entry.expires().map(unix_ms_of),
         copies: (key.first() != Some(&KEYS_WITH_KINDS)).then(|| entry.copies()),
-    })
+    }
 }
 
 /// The whole value of an entry, if readers of its key see it.
@@ -284,13 +316,34 @@ pub(super) fn is_entity(key: &[u8]) -> bool {
 ///
 /// `expected` is the number of members that the cluster should have.
 pub async fn page(values: &Values, from: &Position, expected: usize, allow_dead: bool) -> Result<Page, String> {
+    Ok(collect_page(values, from, expected, allow_dead, false).await?.0)
+}
+
+/// Like [`page`], but leaves a large collection at its owner once all members are upgraded. Fetch it by [`piece`].
+pub async fn page_in_pieces(
+    values: &Values,
+    from: &Position,
+    expected: usize,
+    allow_dead: bool,
+) -> Result<PageInPieces, String> {
+    let in_pieces = values.store().and_then(|store| store.with(Replica::all_share_room)).unwrap_or(false);
+    collect_page(values, from, expected, allow_dead, in_pieces).await
+}
+
+async fn collect_page(
+    values: &Values,
+    from: &Position,
+    expected: usize,
+    allow_dead: bool,
+    in_pieces: bool,
+) -> Result<PageInPieces, String> {
     let node = values.host();
     let give_up = tokio::time::Instant::now() + PATIENCE;
     loop {
         let attempt = match (snapshots::named_in(from), holders::stalled_lists(&node.view())) {
-            (Some(snapshot), _) => ask_for_snapshot(node, from, snapshot.member).await,
-            (None, Some(lists)) => holders::ask(node, &lists, from).await,
-            (None, None) => ask_owners(node, from).await,
+            (Some(snapshot), _) => ask_for_snapshot(node, from, in_pieces, snapshot.member).await,
+            (None, Some(lists)) => holders::ask(node, &lists, from).await.map(|page| (page, None)),
+            (None, None) => ask_owners(node, from, in_pieces).await,
         };
         // Checked afterwards: a member may have died while it was asked.
         let awaited = values.store().map(|store| store.awaited_members(None)).unwrap_or_default().join(", ");
@@ -339,30 +392,45 @@ fn dead_members(node: &Host) -> OrderedSet<String> {
     down.map(|member| member.record.profile().name.to_string()).chain(lost.map(|lost| lost.name)).collect()
 }
 
-async fn ask_for_snapshot(node: &Host, from: &Position, member: NodeId) -> Result<Page, Failed> {
+async fn ask_for_snapshot(
+    node: &Host,
+    from: &Position,
+    in_pieces: bool,
+    member: NodeId,
+) -> Result<PageInPieces, Failed> {
     let view = node.view();
     if !view.member(member).is_some_and(|member| member.state.is_present()) {
         return Err(Failed::ForGood(SNAPSHOT_LOST.into()));
     }
-    ask(node, view.value_ring().digest(), from, &[member]).await
+    ask(node, view.value_ring().digest(), from, in_pieces, &[member]).await
 }
 
-async fn ask_owners(node: &Host, from: &Position) -> Result<Page, Failed> {
+async fn ask_owners(node: &Host, from: &Position, in_pieces: bool) -> Result<PageInPieces, Failed> {
     let view = node.view();
     let owners = view.value_ring().members().iter().filter(|member| member.weight > 0);
     let owners: Vec<_> = owners.map(|member| member.id).collect();
-    ask(node, view.value_ring().digest(), from, &owners).await
+    ask(node, view.value_ring().digest(), from, in_pieces, &owners).await
 }
 
-async fn ask(node: &Host, ring: u128, from: &Position, owners: &[NodeId]) -> Result<Page, Failed> {
-    let question = encode(&Question::new(node, ring, from, owners.len())?);
+async fn ask(
+    node: &Host,
+    ring: u128,
+    from: &Position,
+    in_pieces: bool,
+    owners: &[NodeId],
+) -> Result<PageInPieces, Failed> {
+    let question = Question::new(node, ring, from, owners.len())?;
+    let question = if in_pieces { encode(&(question, true)) } else { encode(&question) };
     let options = CallOptions::new(SERVICE, "export", question, ANSWER_TIMEOUT).idempotent(true);
     let calls = owners.iter().map(|owner| parcels::ask(node.calls(), options.clone().at(*owner, Scope::Members)));
-    let parts = owners
-        .iter()
-        .zip(join_all(calls).await)
-        .map(|(owner, outcome)| answer_of::<Option<Part>>(node, *owner, outcome)?.ok_or_else(Failed::ring_changes));
-    Ok(join(from, parts.collect::<Result<_, _>>()?))
+    let mut parts = Vec::new();
+    let mut large = None;
+    for (owner, outcome) in owners.iter().zip(join_all(calls).await) {
+        let (part, its_large): (Option<Part>, Option<LargeValue>) = answer_with_appendix(node, *owner, outcome)?;
+        parts.push(part.ok_or_else(Failed::ring_changes)?);
+        large = large.or(its_large);
+    }
+    Ok((join(from, parts), large))
 }
 
 /// The page up to the position to which all owners have looked. The rest is asked for again.

@@ -9,12 +9,13 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use serde::Serialize;
 use swimring::rdb::{KeyParts, Record, Writer};
 use swimring::server::transfer::{Page, Position};
-use swimring_redis::transfer::export::{SNAPSHOT_LOST, saved_records};
+use swimring_membership::codec;
+use swimring_redis::transfer::export::{LargeValue, PageInPieces, SNAPSHOT_LOST, saved_records};
 use swimring_values::store::SavedValues;
 
 use super::destination::Destination;
 use super::renumbering::Renumbering;
-use super::{Endpoint, is_standard_stream, saved_files};
+use super::{Endpoint, cannot_parse, is_standard_stream, saved_files};
 use crate::command::{EndSignals, Failure, PROBLEM_FOUND, REFUSED, WRONG_USAGE};
 
 /// Enough for a rolling restart, which moves a key hash away and back.
@@ -95,27 +96,33 @@ async fn write(source: Source<'_>, renumbering: &Renumbering, sink: impl Write) 
     let mut writer =
         Writer::new(BufWriter::with_capacity(1 << 16, sink), time_of_day.as_secs()).map_err(cannot_write)?;
     let mut exported = Exported::default();
-    let mut add = |mut record: Record| {
-        renumbering.apply(&mut record)?;
+    let mut prepare = |record: &mut Record| {
         match KeyParts::of(&record.key.0) {
             Some(KeyParts::Map(..)) => exported.other_values += 1,
             _ => exported.redis_keys += 1,
         }
-        writer.write(&record).map_err(cannot_write)
+        renumbering.apply(record)
     };
     match source {
         Source::Cluster { node, allow_dead } => {
-            let path = format!("/data/export?allow_dead={allow_dead}");
             let mut from = Some(Position::default());
             while let Some(position) = from {
-                let Page { records, next } = node.ask(&path, &position).await?;
-                records.into_iter().try_for_each(&mut add)?;
+                let (Page { records, next }, large) = ask_for_page(node, &position, allow_dead).await?;
+                for mut record in records {
+                    let its_large = large.as_ref().filter(|large| large.key == record.key);
+                    prepare(&mut record)?;
+                    match its_large {
+                        Some(large) => write_in_pieces(&mut writer, node, &record, large).await?,
+                        None => writer.write(&record).map_err(cannot_write)?,
+                    }
+                }
                 from = next;
             }
         }
         Source::Files(saved) => {
-            for record in saved_records(saved, time_of_day.as_millis() as u64) {
-                add(record)?;
+            for mut record in saved_records(saved, time_of_day.as_millis() as u64) {
+                prepare(&mut record)?;
+                writer.write(&record).map_err(cannot_write)?;
                 // Lets Ctrl-C interrupt.
                 tokio::task::coop::consume_budget().await;
             }
@@ -123,6 +130,27 @@ async fn write(source: Source<'_>, renumbering: &Renumbering, sink: impl Write) 
     }
     writer.finish().map_err(cannot_write)?;
     Ok(exported)
+}
+
+/// A node of an earlier release sends each value as a whole, and nothing after the page.
+async fn ask_for_page(node: &Endpoint, from: &Position, allow_dead: bool) -> Result<PageInPieces, Failure> {
+    let body = node.ask_for_bytes(&format!("/data/export?allow_dead={allow_dead}&in_pieces=true"), from).await?;
+    let (page, mut appended) = codec::decode_huge_prefix(&body).map_err(cannot_parse)?;
+    Ok((page, codec::decode_appended(&mut appended)))
+}
+
+async fn write_in_pieces(
+    writer: &mut Writer<impl Write>,
+    node: &Endpoint,
+    record: &Record,
+    large: &LargeValue,
+) -> Result<(), Failure> {
+    let mut progress = writer.begin_collection(record, large.elements, large.bytes).map_err(cannot_write)?;
+    while let Some(first) = progress.next_element() {
+        let piece = node.ask_for_bytes("/data/export/piece", &(large, first)).await?;
+        writer.write_piece(&mut progress, &piece).map_err(cannot_write)?;
+    }
+    Ok(())
 }
 
 fn cannot_write(problem: io::Error) -> Failure {

@@ -118,9 +118,9 @@ impl<W> Replica<W> {
         self.housekeeping.admitted = None;
     }
 
-    /// Whether the client's node of each member repeats a step's requests one by one if the step is refused as a whole.
+    /// Whether all members have [`Formats::SHARED_ROOM`](swimring_membership::Formats::SHARED_ROOM).
     #[doc(hidden)]
-    pub fn may_refuse_steps(&self) -> bool {
+    pub fn all_share_room(&self) -> bool {
         self.stored.shares_room || !self.has_peers()
     }
 

@@ -59,7 +59,7 @@ fn bound_of(commands: &[Prepared<'_>]) -> Option<GrowthBound> {
 
 /// Makes room for all of these commands, until the store's `end_admission`. A single one is admitted by its own write.
 pub(super) fn admit(store: &Store, database: &mut Database<'_, Caller>, commands: &[Prepared<'_>]) -> Result<(), Full> {
-    if commands.len() < 2 || commands.iter().all(Prepared::is_read) || !database.store.may_refuse_steps() {
+    if commands.len() < 2 || commands.iter().all(Prepared::is_read) || !database.store.all_share_room() {
         return Ok(());
     }
     let Database { now, place, copies, .. } = *database;

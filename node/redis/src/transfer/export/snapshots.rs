@@ -9,7 +9,7 @@ use swimring_ring::KeyHash;
 use swimring_values::replica::stored::entries::SNAPSHOT_KEPT_FOR;
 use swimring_values::store::Store;
 
-use super::{Listing, Part, Position};
+use super::{Listing, Position};
 
 /// Why an export has to begin again.
 pub const SNAPSHOT_LOST: &str = "a large tag or database was being read from a member that has gone, or the export has paused for two minutes; export again";
@@ -58,7 +58,7 @@ impl Snapshots {
     }
 
     /// It is kept even after its last page, whose answer may get lost.
-    pub(super) fn list(&self, name: SnapshotName, mut listing: Listing<'_>) -> Result<Part, &'static str> {
+    pub(super) fn list(&self, name: SnapshotName, listing: &mut Listing<'_>) -> Result<(), &'static str> {
         let SnapshotName { member, id } = name;
         let position = &listing.question.from;
         let from = split(position).map_or(&*position.1, |(key, _)| key);
@@ -70,7 +70,7 @@ impl Snapshots {
             all.snapshot(id, from).map(|entries| listing.add_some(all, now, entries, &suffix))
         });
         self.drop_when_idle();
-        listed.map(|()| listing.part).ok_or(SNAPSHOT_LOST)
+        listed.ok_or(SNAPSHOT_LOST)
     }
 
     fn drop_when_idle(&self) {

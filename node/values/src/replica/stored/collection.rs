@@ -161,9 +161,25 @@ impl Collection {
 
     /// The whole value: the kind, the number of elements, and each of them.
     pub fn encode(&self) -> Vec<u8> {
-        let mut value = Vec::with_capacity(self.whole_bytes());
-        codec::encode(&(self.kind as u8, self.len()), &mut value);
-        for record in self.elements.iter_from(0) {
+        self.encode_range(0..self.len(), self.whole_bytes())
+    }
+
+    /// The whole value of a collection with about so many bytes of the elements from `first` on. Also returns where they end.
+    pub fn encode_part(&self, first: usize, bytes_max: usize) -> (Vec<u8>, usize) {
+        let mut bytes = 0;
+        let fits = |record: &&[u8]| {
+            let has_room = bytes < bytes_max;
+            bytes += record.len();
+            has_room
+        };
+        let end = first + self.elements.iter_from(first).take_while(fits).count();
+        (self.encode_range(first..end, bytes_max), end)
+    }
+
+    fn encode_range(&self, positions: Range<usize>, expected_bytes: usize) -> Vec<u8> {
+        let mut value = Vec::with_capacity(expected_bytes);
+        codec::encode(&(self.kind as u8, positions.len()), &mut value);
+        for record in self.elements.iter_from(positions.start).take(positions.len()) {
             value.extend_from_slice(&record[..record.len() - self.number_bytes()]);
         }
         value
