@@ -133,3 +133,24 @@ fn a_pipeline_of_refused_writes_does_not_pile_up_in_memory() {
 fn set_command(value: &str) -> String {
     format!("*3\r\n$3\r\nSET\r\n$4\r\npage\r\n${}\r\n{value}\r\n", value.len())
 }
+
+#[test]
+fn the_figures_of_a_full_cluster_in_majority_mode_let_the_usual_alert_fire() {
+    let testbed = Testbed::new();
+    let nodes: [Node; 3] = testbed.cluster(&[REDIS, &["--memory", "96MiB", "--majority", "--expect", "3"]].concat());
+    let mut client = RedisClient::of(&nodes[0]);
+    let value = "v".repeat(20_000);
+    let is_refused = |number: &u64| client.ask(&["SET", &number.to_string(), &value]).starts_with("-OOM");
+    (0..10_000).find(is_refused).expect("the budget holds");
+    let is_nearly_full = |node: &Node| 10 * number_in_info(node, "used_memory") > 9 * number_in_info(node, "maxmemory");
+    assert!(nodes.iter().any(is_nearly_full));
+
+    let used = number_in_info(&nodes[0], "used_memory");
+    assert_eq!(talk(&nodes[0], "FLUSHALL"), "+OK");
+    assert!(number_in_info(&nodes[0], "used_memory_peak") >= used);
+    #[cfg(target_os = "linux")]
+    {
+        let status = std::fs::read_to_string(format!("/proc/{}/status", nodes[0].process.id())).expect("the node runs");
+        assert!(status.contains("THP_enabled:\t0"));
+    }
+}
