@@ -2,8 +2,6 @@
 //!
 //! The owner *admits* a write, or all writes of one step, before anything changes. The other holders then take it.
 
-use std::time::Duration;
-
 use smallvec::SmallVec;
 use swimring_membership::{Instance, Instant, NodeId};
 use swimring_ring::KeyHash;
@@ -26,9 +24,6 @@ mod evicting;
 mod message;
 mod releasing;
 mod requests;
-
-/// How often an owner asks a holder without room whether that has changed.
-pub(super) const PROBED_EVERY: Duration = Duration::from_millis(250);
 
 /// What a store does about its room, in either mode.
 #[derive(Debug, Default)]

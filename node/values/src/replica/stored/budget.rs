@@ -5,6 +5,10 @@
 //! | entries, tombstones, logs, transfers |  replicas  |  buffers of clients  |
 //! ```
 
+use std::time::Duration;
+
+/// How often an owner asks a holder without room whether that has changed.
+pub(crate) const PROBED_EVERY: Duration = Duration::from_millis(250);
 /// The program, its threads, its rings and its connections to other nodes.
 const PROCESS_BYTES: usize = 64 << 20;
 /// So much of the budget may be uncounted without a look for its cause.
