@@ -120,13 +120,13 @@ fn a_value_is_lost_only_with_all_its_holders_at_once_and_the_status_says_so() {
 }
 
 #[test]
-fn with_full_stores_a_lost_merge_is_forgotten_only_if_a_node_had_counted_it() {
+fn full_stores_excuse_no_silence_about_a_lost_merge() {
     let lost_after_counting = |keys| {
         let written = Story::of("nodes 3 ; options --memory 256KiB").fill(ALL).update(N1, "a").at(10);
         let merged = written.partition(&[N1], &[N2, N3]).update(N2, "ab").count_lost_writes(keys);
         merged.restart(HOLDERS).at(20).read(N3, "").status(&[])
     };
-    lost_after_counting(1).assert_allowed_by(Rule::Forgotten);
+    lost_after_counting(1).assert_violates(Property::StatusTells);
     lost_after_counting(0).assert_violates(Property::StatusTells);
 }
 
