@@ -88,7 +88,8 @@ fn rule_for(run: &Circumstances<'_>, changes: &[Change], operation: &Operation) 
         |phase: &Phase| overlap(&phase.period, &operation.time) && phase.sides().contains(&[operation.node].into());
     match operation.outcome {
         Outcome::Full => {
-            full_stores::has_full_holder(run, operation, &operation.time_in_flight()).then_some(Rule::StoreFull)
+            let is_full = full_stores::has_full_holder(run, operation, &operation.time_in_flight());
+            (is_full || full_stores::has_crashed_full_holder(run, operation)).then_some(Rule::StoreFull)
         }
         Outcome::MayBeMissing if operation.is_in_gap => Some(Rule::Gap),
         _ if is_job_in_gap(run, operation) => Some(Rule::Gap),

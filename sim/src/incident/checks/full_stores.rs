@@ -29,6 +29,17 @@ pub(super) fn has_full_holder(run: &Circumstances<'_>, operation: &Operation, pe
     }
 }
 
+/// Whether a holder of the key of an operation is down, and was full before. Its owner knows no better until it is removed.
+pub(super) fn has_crashed_full_holder(run: &Circumstances<'_>, operation: &Operation) -> bool {
+    let Some(key) = run.only_key(operation) else { return false };
+    let earlier = run.history.during(&(Duration::ZERO..operation.time.end));
+    let has_crashed_full = |holder: &usize| {
+        let last_seen = earlier.iter().map(|now| &now.nodes[*holder]).rfind(|node| node.process.exists());
+        last_seen.is_some_and(|node| node.is_nearly_full)
+    };
+    holders(run, key, &operation.time).iter().any(has_crashed_full)
+}
+
 fn holders(run: &Circumstances<'_>, key: usize, period: &Period) -> Nodes {
     let states = run.around(period).iter().flat_map(|now| &now.nodes);
     let of_views = states.flat_map(|state| run.holders(state, key));

@@ -18,6 +18,16 @@ fn only_a_full_holder_refuses_a_write() {
 }
 
 #[test]
+fn a_crashed_holder_refuses_a_write_only_if_it_was_full() {
+    let refused = |story: Story| {
+        let crashed = story.at(10).crash(&[N2]).change(&[N2], |node| node.is_nearly_full = false);
+        crashed.at(13).fail(N1, Outcome::Full).start(&[N2]).settle()
+    };
+    refused(Story::of(SMALL).fill(&[N2])).assert_allowed_by(Rule::StoreFull);
+    refused(Story::of(SMALL)).assert_violates(Property::Serves);
+}
+
+#[test]
 fn a_cluster_that_lacks_replicas_stays_unsettled_only_while_it_is_full_and_serves() {
     let crashed = |story: Story| story.at(10).crash(&[N3]).serve_alone(HOLDERS).at(100);
     crashed(Story::of(SMALL).fill(ALL)).assert_allowed_by(Rule::StoreFull);
