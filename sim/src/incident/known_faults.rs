@@ -30,6 +30,7 @@ known_faults! {
     StandInsMeetAMemberThatRemembers,
     ReturnToAVolumeDelaysRequests,
     HostVanishesAsItGivesUpItsKeys,
+    StartBesideABlockedLinkDelaysRequests,
     MovingPartitionMakesTwoOwners,
     MovingPartitionOverlapsAShard,
     StartBeforeACutMakesTwoOwners,
