@@ -229,10 +229,13 @@ impl KeyHistory<'_> {
         })
     }
 
-    /// Whether the caller of a later write has been dead to that of an earlier one, and has ended up on another side.
+    /// Whether the caller of a later write has been dead to that of an earlier one, and has ended up on another side. A write
+    /// without an answer may have waited in its node for the end of the partition.
     fn are_apart(&self, earlier: usize, later: usize) -> bool {
+        let seen_at = self.established[&later];
         let [earlier, later] = [earlier, later].map(|write| self.operation(write));
-        let snapshots = self.history.during(&(earlier.time.end..later.time.end + SNAPSHOT_DELAY));
+        let has_run_by = later.time_in_flight().end.min(seen_at);
+        let snapshots = self.history.during(&(earlier.time.end..has_run_by + SNAPSHOT_DELAY));
         let is_dead = |now: &Snapshot| {
             let callers = now.nodes.get(earlier.node).zip(now.nodes.get(later.node));
             callers.is_some_and(|(one, other)| {

@@ -216,6 +216,19 @@ fn a_deletion_whose_client_has_given_up_takes_effect_only_while_its_node_works_o
 }
 
 #[test]
+fn a_write_that_has_waited_for_the_end_of_a_partition_overwrites_no_other_side() {
+    let healed_at = |second| {
+        let cut =
+            Story::of(MAJORITY).kind(Kind::Register).at(10).cut(&[N3]).change(&[N3], |node| node.is_ready = false);
+        let apart = cut.serve_alone(HOLDERS).change(&[N3], |node| node.present = [N3].into()).put(N1, 'a');
+        apart.at(20).put(N3, 'b').unanswered_until(24).at(second).settle().at(40).read(N1, "b")
+    };
+    let shows_loss = |story: Story| story.findings().broken.contains_key(&Property::Linearizable);
+    assert!(!shows_loss(healed_at(23)));
+    assert!(shows_loss(healed_at(30)));
+}
+
+#[test]
 fn a_client_of_the_minority_may_give_up_but_is_never_told_that_its_write_may_have_run() {
     let apart = Story::of(MAJORITY).at(10).cut(&[N3]).change(&[N3], |node| node.is_ready = false).serve_alone(HOLDERS);
     let failed = apart.at(20).fail(N3, Outcome::Unknown);
