@@ -85,7 +85,7 @@ pub(super) fn has_code(reply: &Reply, code: &str) -> bool {
 
 /// A prefix of keys with this owner and this holder.
 fn tag_at(sim: &Sim, holders: [usize; 2]) -> String {
-    let node = sim.node(0);
+    let node = sim.node(holders[0]);
     let wanted = holders.map(|number| sim.node(number).id());
     let is_there = |tag: &String| {
         let view = node.view();
@@ -213,24 +213,29 @@ fn a_node_leaves_a_full_cluster_and_says_that_replicas_are_missing() {
 }
 
 #[test]
-fn a_node_that_is_stopped_in_a_partition_ends_although_clients_keep_writing() {
+fn a_node_stops_waiting_for_an_epoch_that_cannot_come_although_clients_keep_writing() {
     crate::seeds([0]).run(async |sim| {
         Stores::start_with(&sim, 5, Store::default, |builder| builder.majority(5)).await;
         let mut client = Client::of(&sim, 2);
         client.for_each("SET", "before", 0..200, &["v"]).await;
+        // The next epoch never settles, because some keys are in a gap. No further one can be chosen.
         sim.partition(&[0, 1], &[2, 3, 4]);
         sleep(6 * SECOND).await;
+        for voter in [2, 3] {
+            sim.slow_disk(voter, 60 * SECOND);
+        }
+        let prefix = tag_at(&sim, [2, 4]);
         let leaver = sim.node(4);
         let writing = async {
-            for first in (0..4_000).step_by(10) {
-                client.for_each("SET", "during", first..first + 10, &["v"]).await;
+            for first in (0..2_000).step_by(10) {
+                assert!(client.for_each("SET", &prefix, first..first + 10, &["v"]).await.contains(&Reply::ok()));
                 sleep(SECOND / 10).await;
             }
         };
         tokio::select! {
             biased;
             () = writing => panic!("the node takes the writes of clients for progress"),
-            _ = leaver.hand_over() => {}
+            is_handed_over = leaver.hand_over() => assert!(!is_handed_over),
         }
     });
 }
