@@ -217,15 +217,13 @@ fn a_deletion_whose_client_has_given_up_takes_effect_only_while_its_node_works_o
 
 #[test]
 fn a_write_that_has_waited_for_the_end_of_a_partition_overwrites_no_other_side() {
-    let healed_at = |second| {
-        let cut =
-            Story::of(MAJORITY).kind(Kind::Register).at(10).cut(&[N3]).change(&[N3], |node| node.is_ready = false);
-        let apart = cut.serve_alone(HOLDERS).change(&[N3], |node| node.present = [N3].into()).put(N1, 'a');
-        apart.at(20).put(N3, 'b').unanswered_until(24).at(second).settle().at(40).read(N1, "b")
+    let is_lost_if_healed_at = |second| {
+        let apart = Story::of(DEFAULT).kind(Kind::Register).at(10).partition(&[N1], &[N2, N3]).put(N1, 'a');
+        let healed = apart.at(20).put(N2, 'b').unanswered_until(24).at(second).settle();
+        healed.at(40).read(N1, "b").read(N1, "b").findings().rules.contains_key(&Rule::LaterWrite)
     };
-    let shows_loss = |story: Story| story.findings().broken.contains_key(&Property::Linearizable);
-    assert!(!shows_loss(healed_at(23)));
-    assert!(shows_loss(healed_at(30)));
+    assert!(!is_lost_if_healed_at(23));
+    assert!(is_lost_if_healed_at(30));
 }
 
 #[test]
