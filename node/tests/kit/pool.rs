@@ -76,6 +76,21 @@ fn a_client_that_has_stopped_reading_is_dropped_only_once_another_one_needs_its_
 }
 
 #[test]
+fn a_client_that_pauses_within_a_long_transaction_holds_up_no_large_write() {
+    crate::seeds([0]).run(async |sim| {
+        Stores::start(&sim, 3, budgeted).await;
+        let value = "v".repeat(200_000);
+        let mut slow = Client::of(&sim, 0);
+        slow.pipeline(&[&["MULTI"], &["SET", "slow", &value]]).await;
+        let began = sim.elapsed();
+        assert_eq!(Client::of(&sim, 0).run(&["SET", "quick", &value]).await, Reply::ok());
+        assert!(sim.elapsed() - began < SECOND);
+        sleep(10 * SECOND).await;
+        assert_eq!(slow.run(&["EXEC"]).await, Reply::Array(vec![Reply::ok()]));
+    });
+}
+
+#[test]
 fn a_reply_that_would_exceed_the_budget_is_refused_before_it_is_built() {
     crate::seeds([0]).run(async |sim| {
         Stores::start(&sim, 3, budgeted).await;

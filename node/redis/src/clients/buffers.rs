@@ -18,9 +18,9 @@ const WAIT_MAX: Duration = Duration::from_secs(30);
 const READ_BYTES_MIN: usize = 4 << 10;
 /// Shorter input needs no permit.
 pub(super) const SHORT_INPUT_BYTES: usize = 16 << 10;
-/// A command exists twice here, twice at its owner, and once at a holder. Its node reserves all of that, because it is in turn
-/// the owner and the holder for the clients of other nodes.
-const COMMAND_COPIES: usize = 5;
+/// A command that runs is copied once here, twice at its owner, and once at a holder. Its node reserves all of that, because it
+/// is in turn the owner and the holder for the clients of other nodes.
+const RUNNING_COPIES: usize = 4;
 
 /// The last answer of a client whose command was dropped.
 pub(super) const NO_ROOM: &str =
@@ -30,6 +30,7 @@ pub(super) const NO_ROOM: &str =
 pub(super) struct Share {
     memory: Arc<ClientMemory>,
     pub(super) commands: Permit,
+    running: Permit,
 }
 
 /// How a read has ended.
@@ -56,15 +57,25 @@ impl Drop for Share {
 impl Share {
     pub(super) fn new(memory: Arc<ClientMemory>) -> Self {
         memory.connections.fetch_add(1, Relaxed);
-        Self { commands: memory.pool.permit(Stage::Commands), memory }
+        Self { commands: memory.pool.permit(Stage::Commands), running: memory.pool.permit(Stage::Running), memory }
     }
 
     /// Keeps a permit only for the input that has not run. It is a new one, so that a busy client does not stay the oldest.
     pub(super) fn keep_only(&self, input_bytes: usize) {
+        self.running.set(0);
         self.commands.set(0);
         if input_bytes > SHORT_INPUT_BYTES {
             self.commands.set(input_bytes);
         }
+    }
+
+    /// Waits until long commands with so many bytes may run. Returns false if that takes too long.
+    pub(super) async fn reserve_to_run(&self, bytes: usize) -> bool {
+        timeout(WAIT_MAX, self.running.reserve(RUNNING_COPIES * bytes)).await.is_ok()
+    }
+
+    pub(super) fn end_run(&self) {
+        self.running.set(0);
     }
 
     /// Reads more of long commands, of which the parser and the transaction have taken `taken_bytes`.
@@ -75,7 +86,7 @@ impl Share {
         taken_bytes: usize,
     ) -> Received {
         input.reserve(READ_BYTES_MIN);
-        let needed = COMMAND_COPIES * (taken_bytes + input.capacity());
+        let needed = taken_bytes + input.capacity();
         if !self.commands.try_reserve(needed) {
             // The parser has made room for what the client has announced, and will do so again.
             if input.len() < input.capacity() / 2 {

@@ -91,7 +91,15 @@ pub(super) async fn serve(stream: impl Stream, session: &mut Session) {
 impl<S: Stream> Connection<'_, S> {
     async fn answer_all(&mut self) {
         loop {
-            let has_run = self.run_commands().await;
+            let is_new = !self.has_commands();
+            let long_bytes = if is_new { self.take_commands() } else { 0 };
+            if long_bytes > 0 && !Box::pin(self.share.reserve_to_run(long_bytes)).await {
+                return Box::pin(self.refuse_command()).await;
+            }
+            let has_run = self.run_commands(is_new).await;
+            if !self.has_commands() {
+                self.share.end_run();
+            }
             let seen_bytes = self.input.len();
             // The commands before malformed input still run.
             let malformed = if self.has_commands() { None } else { self.malformed };
@@ -170,17 +178,12 @@ impl<S: Stream> Connection<'_, S> {
     }
 
     /// Runs the next commands that have arrived, and appends their answers to the output. Returns whether there were any.
-    async fn run_commands(&mut self) -> bool {
+    async fn run_commands(&mut self, is_new: bool) -> bool {
         if self.session.is_blocked() {
             Box::pin(self.run_blocked()).await;
             return true;
         }
         self.has_logged_in |= self.session.is_authenticated();
-        self.input_peak = self.input_peak.max(self.input.len());
-        let is_new = !self.has_commands();
-        if is_new {
-            self.take_commands();
-        }
         let has_commands = self.has_commands();
         if is_new
             && self.commands.len() == 1
@@ -199,7 +202,10 @@ impl<S: Stream> Connection<'_, S> {
     }
 
     /// Takes the commands that have arrived completely, as many as run together. Only those share a wait for the disks.
-    fn take_commands(&mut self) {
+    /// Returns the bytes of the long ones, and of a long transaction that is about to run.
+    fn take_commands(&mut self) -> usize {
+        self.input_peak = self.input_peak.max(self.input.len());
+        let mut long_bytes = 0;
         let mut weight = 0;
         let mut bytes = 0;
         // Otherwise the last read has got all that had arrived.
@@ -209,7 +215,13 @@ impl<S: Stream> Connection<'_, S> {
             match self.parser.next(&mut self.input, limits) {
                 Ok(Some(command)) => {
                     weight += pacing::weight([&command]);
-                    bytes += command.iter().map(|argument| argument.len()).sum::<usize>();
+                    let own_bytes = command.iter().map(|argument| argument.len()).sum::<usize>();
+                    bytes += own_bytes;
+                    let is_exec = command[0].eq_ignore_ascii_case(b"EXEC");
+                    let running_bytes = if is_exec { self.session.queued_bytes() } else { own_bytes };
+                    if running_bytes > SHORT_INPUT_BYTES {
+                        long_bytes += running_bytes;
+                    }
                     self.commands.push_back(command);
                     // The next command may have other limits.
                     if !self.session.is_authenticated() {
@@ -226,6 +238,7 @@ impl<S: Stream> Connection<'_, S> {
                 }
             }
         }
+        long_bytes
     }
 
     /// Reads what has arrived, if the memory budget has room for it besides `taken_bytes`. Returns whether there was something.
@@ -308,6 +321,7 @@ impl<S: Stream> Connection<'_, S> {
     /// Drops the command that is arriving, and ends the connection.
     async fn refuse_command(&mut self) {
         self.parser = Parser::default();
+        self.commands.clear();
         self.input = BytesMut::new();
         self.session.abandon_transaction();
         self.share.keep_only(0);

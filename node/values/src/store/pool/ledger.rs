@@ -9,8 +9,10 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 #[expect(clippy::exhaustive_enums, reason = "only the packages of Swimring use it")]
 pub enum Stage {
-    /// Commands, from their arrival at the client's node to their replies.
+    /// Commands, from their first bytes at the client's node until they have run.
     Commands,
+    /// Their copies while they run. It does not depend on a client, so one that sends slowly holds up no others here.
+    Running,
     /// Replies, from before the client's node asks for them until the client has them.
     Replies,
     /// Replies at the owner, until the client's node has them.
@@ -111,7 +113,7 @@ impl Ledger {
 
     fn grant(&mut self) -> Option<Account> {
         // Later stages first, because they free the earlier ones.
-        let stages = [Stage::Serving, Stage::Replies, Stage::Commands].into_iter();
+        let stages = [Stage::Serving, Stage::Replies, Stage::Running, Stage::Commands].into_iter();
         let mut next = stages.filter_map(|stage| self.first_waiting(stage));
         let (account, bytes) = next.find(|(account, bytes)| self.is_oldest(*account) || self.fits(*account, *bytes))?;
         self.wanted.remove(&account);
@@ -150,7 +152,7 @@ mod tests {
 
     const CAPACITY: usize = 100;
     const REQUEST_BYTES_MAX: usize = 150;
-    const STAGES: [Stage; 3] = [Stage::Commands, Stage::Replies, Stage::Serving];
+    const STAGES: [Stage; 4] = [Stage::Commands, Stage::Running, Stage::Replies, Stage::Serving];
 
     fn decisions(ledger: &mut Ledger) -> Vec<Account> {
         std::iter::from_fn(|| ledger.poll_decision()).collect()
@@ -207,7 +209,7 @@ mod tests {
             match last {
                 Some(account) if ledger.is_displaced(account) => return true,
                 Some(account) if ledger.is_waiting(account) => return false,
-                Some(account) if self.stalls && self.steps == 4 => ledger.note_stalled(account),
+                Some(account) if self.stalls && self.steps == 6 => ledger.note_stalled(account),
                 _ if self.steps == 2 * STAGES.len() => return true,
                 _ => {
                     if self.steps.is_multiple_of(2) {
