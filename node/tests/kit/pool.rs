@@ -103,5 +103,9 @@ fn a_reply_that_would_exceed_the_budget_is_refused_before_it_is_built() {
 
         let replies = client.pipeline(&reads).await;
         assert!(replies.iter().all(|reply| reply.bytes() == VALUE_BYTES), "a pipeline can run in parts");
+
+        client.run(&["SET", "{tag}page", &"p".repeat(4_000)]).await;
+        let replies = client.transaction(&vec![&["STRLEN", "{tag}page"][..]; 5_000]).await;
+        assert!(replies == Reply::Array(vec![Reply::Integer(4_000); 5_000]), "only what a reply shows counts");
     });
 }

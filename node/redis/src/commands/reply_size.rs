@@ -6,31 +6,35 @@ use swimring_values::replica::stored::entries::Entry;
 use super::collections::{how_many, positions};
 use super::reply::Reply;
 use super::run::{Database, KeyCommand, integer};
-use super::{sorted_sets, streams, table};
+use super::{inline_key, sorted_sets, streams, table};
 
-/// The reply of a shorter value counts as that value, so that usual commands are not parsed twice.
-const PARSED_FROM: usize = 4 << 10;
+/// The replies about a shorter value count as nothing, so that most commands cost only one more lookup.
+const COUNTED_FROM: usize = 512;
 /// What an element takes in a reply besides its bytes: up to two parts, and the rounding of their allocations.
 const ELEMENT_BYTES: usize = 2 * size_of::<Reply>() + 16;
 
+/// What a command is about to handle.
+#[derive(Copy, Clone, Default)]
+pub(crate) struct Expected {
+    pub(crate) reply_bytes: usize,
+    /// Of the value of its first key, unless that is an open collection.
+    pub(crate) value_bytes: usize,
+}
+
 /// `command` begins with its name. An error has no length.
-pub(crate) fn reply_bytes<W>(database: &mut Database<'_, W>, command: &[&[u8]]) -> usize {
-    let [name, key, arguments @ ..] = command else { return 0 };
-    let Some(definition) = table::definition_at_owner(name) else { return 0 };
+pub(crate) fn expect<W>(database: &mut Database<'_, W>, command: &[&[u8]]) -> Expected {
+    let [name, key, arguments @ ..] = command else { return Expected::default() };
+    let entry = database.store.entries().find(database.place, &inline_key(database.number, key));
+    let Some(entry) = entry.filter(|entry| entry.whole_bytes() >= COUNTED_FROM) else { return Expected::default() };
+    let Some(definition) = table::definition_at_owner(name) else { return Expected::default() };
     let command = KeyCommand { name: definition.spec.name, key, arguments };
-    let is_plain_set = command.name == "SET" && !arguments.iter().skip(1).any(|word| word.eq_ignore_ascii_case(b"GET"));
-    if is_plain_set {
-        return 0;
-    }
-    let Some(entry) = database.entry(key) else { return 0 };
+    let value_bytes = entry.content().bytes();
     let bytes = entry.whole_bytes();
-    if bytes < PARSED_FROM {
-        return bytes;
-    }
-    match elements_in(entry) {
+    let reply_bytes = match elements_in(entry) {
         0 => of_string(command, bytes),
         all => shown_elements(database, command, all).unwrap_or(0).min(all) * (bytes / all + ELEMENT_BYTES),
-    }
+    };
+    Expected { reply_bytes, value_bytes }
 }
 
 fn elements_in(entry: &Entry) -> usize {
@@ -39,7 +43,8 @@ fn elements_in(entry: &Entry) -> usize {
 
 fn of_string(KeyCommand { name, arguments, .. }: KeyCommand<'_>, bytes: usize) -> usize {
     match (name, arguments) {
-        ("GET" | "GETDEL" | "GETEX" | "GETSET" | "SET", _) => bytes,
+        ("GET" | "GETDEL" | "GETEX" | "GETSET", _) => bytes,
+        ("SET", [_, options @ ..]) if options.iter().any(|option| option.eq_ignore_ascii_case(b"GET")) => bytes,
         ("GETRANGE" | "SUBSTR", [first, last]) => count_between(bytes, first, last).unwrap_or(0),
         _ => 0,
     }

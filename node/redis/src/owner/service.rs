@@ -18,6 +18,7 @@ use super::receipts::RecalledReplies;
 use super::scripts::{Program, Runner};
 use super::signals::{held, is_pop};
 use crate::commands::refusal::{Answer, OwnerRefusal};
+use crate::commands::reply_size::Expected;
 use crate::commands::run::{Database, is_internal};
 use crate::commands::split::Command;
 use crate::commands::table::{Since, count_keys, find};
@@ -284,16 +285,17 @@ fn run_all(
             let of_client = commands.iter().take(client_end).skip(at);
             let together = &commands[at..at + of_client.take_while(|other| other.key_hash == key_hash).count()];
             database.place = key_hash;
-            let expected = if senders.allowance.is_some() { replies::expected_bytes(database, together) } else { 0 };
+            let is_limited = is_shared || senders.allowance.is_some();
+            let expected = if is_limited { replies::expect(database, together) } else { Expected::default() };
             let has_room = count < COMMANDS_MAX
                 && reply_bytes < ANSWER_BYTES_MAX
                 && worked < WORK_BYTES_MAX
-                && (count == 0 || reply_bytes + expected <= allowance);
-            let delays_others = is_shared && fairness::is_large(database, command.key(), expected);
+                && (count == 0 || reply_bytes + expected.reply_bytes <= allowance);
+            let delays_others = is_shared && fairness::is_large(expected);
             decision = if !has_room || delays_others || !is_available(database, command.name()) {
                 Decision::Postpone
-            } else if expected > allowance {
-                Decision::LackMemory(replies::refusal(store, expected))
+            } else if expected.reply_bytes > allowance {
+                Decision::LackMemory(replies::refusal(store, expected.reply_bytes))
             } else if database.store.has_losses() {
                 let basis = database.basis_in_gaps(basis, together.iter().map(|other| &other.arguments));
                 basis.map_or(Decision::Refuse, Decision::Run)

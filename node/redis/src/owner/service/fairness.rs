@@ -4,17 +4,12 @@ use bytes::Bytes;
 use swimring_forwarder::wire::LANE_BODY_BYTES_MAX;
 use swimring_values::encode;
 
-use crate::commands::inline_key;
 use crate::commands::reply::Reply;
-use crate::commands::run::Database;
+use crate::commands::reply_size::Expected;
 
-/// Whether the replies of a step, or the copy of its first key, are so large that they would keep other clients waiting.
-pub(super) fn is_large<W>(database: &Database<'_, W>, key: &[u8], reply_bytes: usize) -> bool {
-    let entry = || database.store.entries().find(database.place, &inline_key(database.number, key));
-    match reply_bytes {
-        0 => entry().is_some_and(|entry| entry.content().bytes() > LANE_BODY_BYTES_MAX),
-        _ => reply_bytes > LANE_BODY_BYTES_MAX,
-    }
+/// Whether the replies of a step, or the copies of its values, are so large that they would keep other clients waiting.
+pub(super) fn is_large(Expected { reply_bytes, value_bytes }: Expected) -> bool {
+    reply_bytes.max(value_bytes) > LANE_BODY_BYTES_MAX
 }
 
 /// Encodes answers. Those that do not fit into `bytes_max` become errors, so that the others arrive.

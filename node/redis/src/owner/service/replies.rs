@@ -8,7 +8,7 @@ use swimring_values::store::{Caller, Store};
 
 use super::prepared::Prepared;
 use crate::commands::refusal::OwnerRefusal;
-use crate::commands::reply_size::reply_bytes;
+use crate::commands::reply_size::{self, Expected};
 use crate::commands::run::Database;
 use crate::wire::{ANSWER_BYTES_MAX, REPLY_COPIES, Senders};
 
@@ -43,9 +43,15 @@ pub(super) fn with_permit(encoded: Bytes, permit: Option<Permit>) -> Bytes {
     Bytes::from_owner(Permitted { encoded, _permit: permit })
 }
 
-/// About how much memory the replies of one step will take.
-pub(super) fn expected_bytes(database: &mut Database<'_, Caller>, step: &[Prepared<'_>]) -> usize {
-    step.iter().map(|command| reply_bytes(database, &command.arguments)).sum()
+/// All replies of one step, and its longest value.
+pub(super) fn expect(database: &mut Database<'_, Caller>, step: &[Prepared<'_>]) -> Expected {
+    let mut all = Expected::default();
+    for command in step {
+        let Expected { reply_bytes, value_bytes } = reply_size::expect(database, &command.arguments);
+        all.reply_bytes += reply_bytes;
+        all.value_bytes = all.value_bytes.max(value_bytes);
+    }
+    all
 }
 
 /// For a step whose replies exceed the allowance of its batch.
