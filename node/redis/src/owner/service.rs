@@ -285,8 +285,12 @@ fn run_all(
             let of_client = commands.iter().take(client_end).skip(at);
             let together = &commands[at..at + of_client.take_while(|other| other.key_hash == key_hash).count()];
             database.place = key_hash;
-            let is_limited = is_shared || senders.allowance.is_some();
-            let expected = if is_limited { replies::expect(database, together) } else { Expected::default() };
+            let expected = match senders.allowance {
+                Some(_) => replies::expect(database, together),
+                // An earlier release would ask again without reserving anything.
+                None if is_shared => Expected { reply_bytes: 0, ..replies::expect(database, together) },
+                None => Expected::default(),
+            };
             let has_room = count < COMMANDS_MAX
                 && reply_bytes < ANSWER_BYTES_MAX
                 && worked < WORK_BYTES_MAX
