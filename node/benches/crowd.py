@@ -16,7 +16,7 @@ import threading
 import time
 from argparse import Namespace
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 
 from harness.cgroups import LimitedCluster
@@ -59,7 +59,7 @@ class Crowd:
             for numbers in batches(range(HASH_FIELDS)):
                 client.call("HSET", "hash", *(word for number in numbers for word in (number, "f" * 100)))
 
-    def together(self, count: int, commands: list[Command]) -> None:
+    def together(self, count: int, commands: Sequence[Command]) -> None:
         """So many clients send these commands at the same time, and read their replies."""
 
         def run(client: Client) -> None:
@@ -102,7 +102,8 @@ class Crowd:
             for channel in channels * self.random.randint(1, 20):
                 clients.enter_context(self.connect()).call("SUBSCRIBE", channel)
             message = "m" * self.random.randint(MB // 10, 2 * MB)
-            self.together(1, [["PUBLISH", channel, message] for channel in channels] * (10 * MB // len(message)))
+            rounds = range(10 * MB // len(message))
+            self.together(1, [["PUBLISH", channel, message] for _ in rounds for channel in channels])
 
     def export(self) -> None:
         self.cluster.ask(self.random.choice(NAMES), "data", "export", "backup")

@@ -43,7 +43,7 @@ impl<'a> Batch<'a> {
     }
 }
 
-/// The position in a batch at which the [`Program`] of another key hash begins, and its routing key.
+/// The position in a batch at which the program of another key hash begins, and its routing key.
 pub(crate) type ProgramStart<'a> = (usize, Slice<'a>);
 
 /// A [`Batch`] as it arrives at the owner, with the fields that later releases have appended.

@@ -1,4 +1,4 @@
-//! The part of a node's budget for bytes in flight. Tasks wait here for what the [ledger] decides.
+//! The part of a node's budget for bytes in flight. Tasks wait here for what its ledger decides.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
