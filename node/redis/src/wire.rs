@@ -2,8 +2,7 @@
 
 pub(crate) use self::asking::ask;
 pub(crate) use self::batch::{
-    ANSWER_BYTES_MAX, COMMANDS_MAX, ProgramStart, REPLY_COPIES, ReceivedBatch, SHORT_REPLY_BYTES, Senders, Ticket,
-    Tickets, unix_ms,
+    ANSWER_BYTES_MAX, COMMANDS_MAX, ProgramStart, REPLY_COPIES, ReceivedBatch, Senders, Ticket, Tickets, unix_ms,
 };
 pub use self::batch::{Batch, BatchReplies, SERVICE};
 pub(crate) use self::shared::SharedBatch;

@@ -11,7 +11,7 @@ use swimring_values::store::pool::Permit;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::{sleep, timeout};
 
-use super::buffers::{Share, displaced};
+use super::buffers::Share;
 use super::output::Output;
 use super::stream::WRITE_TIMEOUT;
 
@@ -72,7 +72,7 @@ impl Share {
                 biased;
                 written = write_some(&mut writer, output) => written,
                 _ = timeout(STALL_MAX, stall) => return Sent::Failed,
-                () = displaced(replies) => return Sent::NoRoom,
+                () = replies.displaced() => return Sent::NoRoom,
             };
             match written {
                 Ok(0) if !output.has_remaining() => return sent,

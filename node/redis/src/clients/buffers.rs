@@ -2,25 +2,14 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
 
 use bytes::BytesMut;
 use swimring_values::store::ClientMemory;
-use swimring_values::store::pool::{Permit, Stage};
+use swimring_values::store::pool::{Permit, RUNNING_COPIES, SHORT_INPUT_BYTES, Stage, WAIT_MAX};
 use tokio::io::{AsyncRead, AsyncReadExt};
-use tokio::time::{sleep, timeout};
 
-/// A client that neither sends nor reads for so long is dropped if others need its memory.
-const STOPPED_AFTER: Duration = Duration::from_secs(2);
-/// How long a command waits for its memory.
-const WAIT_MAX: Duration = Duration::from_secs(30);
 /// How much is read at least, if it has arrived.
 const READ_BYTES_MIN: usize = 4 << 10;
-/// Shorter input needs no permit.
-pub(super) const SHORT_INPUT_BYTES: usize = 16 << 10;
-/// A command that runs is copied once here, twice at its owner, and once at a holder. Its node reserves all of that, because it
-/// is in turn the owner and the holder for the clients of other nodes.
-const RUNNING_COPIES: usize = 4;
 
 /// The last answer of a client whose command was dropped.
 pub(super) const NO_ROOM: &str =
@@ -71,7 +60,7 @@ impl Share {
 
     /// Waits until long commands with so many bytes may run. Returns false if that takes too long.
     pub(super) async fn reserve_to_run(&self, bytes: usize) -> bool {
-        timeout(WAIT_MAX, self.running.reserve(RUNNING_COPIES * bytes)).await.is_ok()
+        self.running.reserve_within(RUNNING_COPIES * bytes, WAIT_MAX).await
     }
 
     pub(super) fn end_run(&self) {
@@ -92,19 +81,13 @@ impl Share {
             if input.len() < input.capacity() / 2 {
                 *input = BytesMut::from(&input[..]);
             }
-            let reserved = timeout(WAIT_MAX, self.commands.reserve(needed)).await;
-            return if reserved.is_ok() { Received::More } else { Received::NoRoom };
+            let is_reserved = self.commands.reserve_within(needed, WAIT_MAX).await;
+            return if is_reserved { Received::More } else { Received::NoRoom };
         }
         tokio::select! {
             biased;
             read = stream.read_buf(input) => Received::of(read),
-            () = displaced(&self.commands) => Received::NoRoom,
+            () = self.commands.displaced() => Received::NoRoom,
         }
     }
-}
-
-/// Waits until a client that does nothing meanwhile has to give up this memory.
-pub(super) async fn displaced(permit: &Permit) {
-    sleep(STOPPED_AFTER).await;
-    permit.displaced().await;
 }

@@ -8,13 +8,14 @@ use std::time::Duration;
 use bytes::{Buf, BytesMut};
 use futures_util::FutureExt;
 use futures_util::future::select;
+use swimring_values::store::pool::SHORT_INPUT_BYTES;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::coop::consume_budget;
 use tokio::task::yield_now;
 use tokio::time::Instant;
 
 use super::backlog::{self, Sent};
-use super::buffers::{self, Received, SHORT_INPUT_BYTES, Share};
+use super::buffers::{self, Received, Share};
 use super::calling::final_reply;
 use super::list::Stage;
 use super::output::Output;

@@ -11,6 +11,7 @@ use swimring_membership::{Backoff, Instant};
 use swimring_ring::KeyHash;
 use swimring_runtime::host::CALL_TIMEOUT;
 use swimring_values::replica::stored::receipts::{KEPT_ANSWER_BYTES_MAX, REPEATED_FOR};
+use swimring_values::store::pool::SHORT_REPLY_BYTES;
 use swimring_values::store::{Copied, Store};
 
 use self::allowance::Allowances;
@@ -34,8 +35,8 @@ use crate::commands::split::{self, Command, Join, split};
 use crate::commands::table::{self, Definition, Family, READ_MEMORY, READ_VERSION, count_keys};
 use crate::owner::service::run_now;
 use crate::owner::signals;
+use crate::wire::Ticket;
 use crate::wire::delays::DELAY_FROM;
-use crate::wire::{SHORT_REPLY_BYTES, Ticket};
 
 mod allowance;
 mod batches;

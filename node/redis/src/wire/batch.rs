@@ -125,8 +125,6 @@ pub(crate) const COMMANDS_MAX: usize = 256;
 pub(crate) const ANSWER_BYTES_MAX: usize = 1 << 20;
 /// A reply exists twice at each node: encoded, and decoded.
 pub(crate) const REPLY_COPIES: usize = 2;
-/// The allowance of a client that has no permit for its replies.
-pub(crate) const SHORT_REPLY_BYTES: usize = 256 << 10;
 
 /// Accompanies the adjacent commands of one client at one key hash.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -2,8 +2,9 @@
 
 use bytes::Bytes;
 use swimring_membership::codec::{self, Slice};
+use swimring_values::store::pool::SHORT_REPLY_BYTES;
 
-use super::{ANSWER_BYTES_MAX, SHORT_REPLY_BYTES, Senders, Ticket};
+use super::{ANSWER_BYTES_MAX, Senders, Ticket};
 use crate::commands::split::Command;
 
 /// A [`Batch`](super::Batch) that is encoded as the commands come. It ends with the positions at which the commands of a further client begin.

@@ -6,7 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::task::{Poll, Waker};
+use std::time::Duration;
 
+use bytes::Bytes;
 use swimring_runtime::lock::Lock;
 
 pub use self::ledger::Stage;
@@ -18,6 +20,20 @@ mod ledger;
 const DEFAULT_CAPACITY: usize = 512 << 20;
 /// Two copies of the longest value fit, however full a node is.
 const REQUEST_BYTES_MIN: usize = 36 << 20;
+/// A client that neither sends nor reads for so long is dropped if others need its memory.
+const STOPPED_AFTER: Duration = Duration::from_secs(2);
+
+/// Shorter commands and request bodies need no permit.
+pub const SHORT_INPUT_BYTES: usize = 16 << 10;
+/// The allowance of a client that has no permit for its replies.
+pub const SHORT_REPLY_BYTES: usize = 256 << 10;
+/// A write that runs is copied once at its client's node, twice at its owner, and once at a holder. The client's node reserves all
+/// of that, because it is in turn the owner and the holder for the clients of other nodes.
+pub const RUNNING_COPIES: usize = 4;
+/// How long a client's request waits for its memory.
+pub const WAIT_MAX: Duration = Duration::from_secs(30);
+/// How long an owner waits for the memory of a reply: well within the deadline of a call. The client's node then asks again.
+pub const OWNER_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// Clones share the memory.
 #[derive(Clone, Debug)]
@@ -127,8 +143,20 @@ impl Permit {
             .await;
     }
 
-    /// For a client that has stalled. Waits until others need its memory.
+    /// Like [`reserve`](Self::reserve). Returns false if that takes too long.
+    pub async fn reserve_within(&self, bytes: usize, wait_max: Duration) -> bool {
+        tokio::time::timeout(wait_max, self.reserve(bytes)).await.is_ok()
+    }
+
+    /// Lets a body keep the permit for its length until it is dropped.
+    pub fn attach_to(self, body: Bytes) -> Bytes {
+        self.set(body.len());
+        Bytes::from_owner(PermittedBody { body, _permit: self })
+    }
+
+    /// Waits until a client that does nothing meanwhile has to give up this memory.
     pub async fn displaced(&self) {
+        tokio::time::sleep(STOPPED_AFTER).await;
         self.wait(Ledger::note_stalled, Ledger::is_displaced).await;
     }
 
@@ -172,6 +200,17 @@ impl Permit {
 impl Drop for Permit {
     fn drop(&mut self) {
         self.set(0);
+    }
+}
+
+struct PermittedBody {
+    body: Bytes,
+    _permit: Permit,
+}
+
+impl AsRef<[u8]> for PermittedBody {
+    fn as_ref(&self) -> &[u8] {
+        &self.body
     }
 }
 

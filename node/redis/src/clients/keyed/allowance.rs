@@ -4,11 +4,11 @@
 
 use std::time::Duration;
 
-use swimring_values::store::pool::Permit;
+use swimring_values::store::pool::{Permit, SHORT_REPLY_BYTES};
 
 use super::batches::OwnerBatch;
 use crate::commands::refusal::OwnerRefusal;
-use crate::wire::{ANSWER_BYTES_MAX, REPLY_COPIES, SHORT_REPLY_BYTES};
+use crate::wire::{ANSWER_BYTES_MAX, REPLY_COPIES};
 
 /// Soft limit for the allowances of the batches that are sent together.
 const TOGETHER_BYTES_MAX: usize = 4 << 20;
@@ -58,8 +58,7 @@ impl<'a> Allowances<'a> {
             return (count, Err(OwnerRefusal::ReplyTooLong));
         }
         self.is_reserved = true;
-        let reserving = tokio::time::timeout(wait_max, permit.reserve(kept + REPLY_COPIES * allowed));
-        let is_in_time = !wait_max.is_zero() && reserving.await.is_ok();
+        let is_in_time = !wait_max.is_zero() && permit.reserve_within(kept + REPLY_COPIES * allowed, wait_max).await;
         (count, if is_in_time { Ok(()) } else { Err(OwnerRefusal::NeedsMemory(allowed)) })
     }
 

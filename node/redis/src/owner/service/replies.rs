@@ -1,9 +1,7 @@
 //! Keeps the replies of a batch within the memory that its client's node and this one have reserved for them.
 
-use std::time::Duration;
-
 use bytes::Bytes;
-use swimring_values::store::pool::{Permit, Pool, Stage};
+use swimring_values::store::pool::{OWNER_WAIT_MAX, Permit, Pool, Stage};
 use swimring_values::store::{Caller, Store};
 
 use super::prepared::Prepared;
@@ -12,35 +10,22 @@ use crate::commands::reply_size::{self, Expected};
 use crate::commands::run::Database;
 use crate::wire::{ANSWER_BYTES_MAX, REPLY_COPIES, Senders};
 
-/// Well within the deadline of a call. The client's node then asks again.
-const WAIT_MAX: Duration = Duration::from_secs(2);
-
 /// Waits for the memory that a long allowance needs here. Lowers the allowance if that does not come.
 pub(super) async fn reserve(pool: &Pool, senders: &mut Senders) -> Option<Permit> {
     let allowance = senders.allowance.filter(|bytes| *bytes > ANSWER_BYTES_MAX)?;
     let permit = pool.permit(Stage::Serving);
     let bytes = allowance.saturating_mul(REPLY_COPIES).min(pool.request_bytes_max());
-    let is_reserved = Box::pin(tokio::time::timeout(WAIT_MAX, permit.reserve(bytes))).await.is_ok();
+    let is_reserved = Box::pin(permit.reserve_within(bytes, OWNER_WAIT_MAX)).await;
     senders.allowance = Some(if is_reserved { bytes / REPLY_COPIES } else { ANSWER_BYTES_MAX });
     Some(permit)
 }
 
 /// Lets encoded replies keep their permit until they are dropped.
 pub(super) fn with_permit(encoded: Bytes, permit: Option<Permit>) -> Bytes {
-    struct Permitted {
-        encoded: Bytes,
-        _permit: Permit,
+    match permit {
+        Some(permit) => permit.attach_to(encoded),
+        None => encoded,
     }
-
-    impl AsRef<[u8]> for Permitted {
-        fn as_ref(&self) -> &[u8] {
-            &self.encoded
-        }
-    }
-
-    let Some(permit) = permit else { return encoded };
-    permit.set(encoded.len());
-    Bytes::from_owner(Permitted { encoded, _permit: permit })
 }
 
 /// All replies of one step, and its longest value.
