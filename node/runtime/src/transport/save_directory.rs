@@ -10,6 +10,9 @@ use rustix::fs::OFlags;
 
 use super::state_directory::{create_synced, lock};
 
+/// Shorter parts are collected for one system call.
+const WRITE_BYTES: usize = 128 << 10;
+
 /// A directory for saved values that this process has open, and no other. What a method has done survives a power cut.
 pub trait SaveDirectory: Send + Sync {
     /// The names of all files.
@@ -29,6 +32,14 @@ pub trait SaveDirectory: Send + Sync {
     /// # Errors
     /// If it has another length, or cannot be written. A part of the bytes may have been appended.
     fn append(&self, name: &str, length: u64, bytes: &[u8]) -> io::Result<()>;
+
+    /// Like [`append`](Self::append), for bytes in several parts.
+    ///
+    /// # Errors
+    /// As for `append`.
+    fn append_parts(&self, name: &str, length: u64, parts: &[&[u8]]) -> io::Result<()> {
+        self.append(name, length, &parts.concat())
+    }
 
     /// Renames a file.
     ///
@@ -100,6 +111,14 @@ impl SavedFiles {
     }
 }
 
+fn write_parts(file: &mut fs::File, parts: &[&[u8]]) -> io::Result<()> {
+    let mut writer = io::BufWriter::with_capacity(WRITE_BYTES, file);
+    for part in parts {
+        writer.write_all(part)?;
+    }
+    writer.flush()
+}
+
 /// A missing directory has none.
 pub(super) fn list_files(directory: &Path) -> io::Result<Vec<String>> {
     let files = match fs::read_dir(directory) {
@@ -119,6 +138,10 @@ impl SaveDirectory for SavedFiles {
     }
 
     fn append(&self, name: &str, length: u64, bytes: &[u8]) -> io::Result<()> {
+        self.append_parts(name, length, &[bytes])
+    }
+
+    fn append_parts(&self, name: &str, length: u64, parts: &[&[u8]]) -> io::Result<()> {
         if length == 0 {
             self.prepare()?;
         }
@@ -129,7 +152,7 @@ impl SaveDirectory for SavedFiles {
         if file.metadata()?.len() != length {
             return Err(io::Error::other(format!("{name} is not as long as what was written to it")));
         }
-        file.write_all(bytes)?;
+        write_parts(&mut file, parts)?;
         file.sync_data()?;
         if length == 0 { self.sync() } else { Ok(()) }
     }

@@ -179,9 +179,10 @@ impl Files {
             marker: earlier.name.marker,
             bytes: earlier.bytes,
         });
-        let bytes = batch.encode(file.name.marker, earlier.collect());
-        self.directory.append(&file.name.to_string(), file.bytes, &bytes)?;
-        file.bytes += bytes.len() as u64;
+        let blocks = batch.encode(file.name.marker, earlier.collect());
+        let parts = Vec::from_iter(blocks.iter().map(|part| &**part));
+        self.directory.append_parts(&file.name.to_string(), file.bytes, &parts)?;
+        file.bytes += parts.iter().map(|part| part.len() as u64).sum::<u64>();
         self.is_open = file.bytes < self.file_bytes_max;
         if ends_rewrite { self.end_rewrite() } else { Ok(()) }
     }

@@ -1,5 +1,7 @@
 //! The form of a file: its name, and blocks of records with checksums.
 
+use std::borrow::Cow;
+
 use swimring_membership::codec;
 
 use super::notes::{EarlierFile, Note, Stamp};
@@ -43,11 +45,11 @@ pub(crate) struct Trailer {
 impl Batch {
     /// The bytes of its records.
     pub(crate) fn len(&self) -> usize {
-        self.records.bytes.len()
+        self.records.len()
     }
 
-    /// Its blocks, for the file with this marker, which follows `files`.
-    pub(crate) fn encode(&self, marker: u64, files: Vec<EarlierFile>) -> Vec<u8> {
+    /// Its blocks in parts, for the file with this marker, which follows `files`. The records are not copied.
+    pub(crate) fn encode(&self, marker: u64, files: Vec<EarlierFile>) -> Vec<Cow<'_, [u8]>> {
         let mut trailer = Vec::new();
         Note::Stamp(Stamp { files, ..self.trailer.stamp }).encode(&mut trailer);
         if let Some(losses) = &self.trailer.losses {
@@ -61,29 +63,33 @@ impl Batch {
         }
         codec::encode(&Record::Checkpoint(self.trailer.checkpoint.clone()), &mut trailer);
 
-        let mut out = Vec::with_capacity(self.len() + trailer.len() + (self.records.ends.len() + 2) * (HEAD_BYTES + 1));
-        let mut start = 0;
-        for end in self.records.ends.iter().copied().chain([self.len()]) {
-            if start < end {
-                write_block(marker, &self.records.bytes[start..end], &mut out);
-            }
-            start = end;
+        let mut parts = Vec::new();
+        for records in self.records.blocks() {
+            parts.push(head_of_block(marker, &records).into());
+            parts.extend(records.into_iter().map(Cow::Borrowed));
         }
-        write_block(marker, &trailer, &mut out);
-        out
+        parts.push(head_of_block(marker, &[&trailer]).into());
+        parts.push(trailer.into());
+        parts
     }
 }
 
 /// Appends a block with these records.
 pub(super) fn write_block(marker: u64, records: &[u8], out: &mut Vec<u8>) {
+    out.extend(head_of_block(marker, &[records]));
+    out.extend_from_slice(records);
+}
+
+/// What precedes the records of a block.
+fn head_of_block(marker: u64, records: &[&[u8]]) -> Vec<u8> {
     let mut checksum = crc32fast::Hasher::new();
     checksum.update(&[VERSION]);
-    checksum.update(records);
-    out.extend_from_slice(&marker.to_be_bytes());
-    out.extend_from_slice(&(records.len() as u32 + 1).to_be_bytes());
-    out.extend_from_slice(&checksum.finalize().to_be_bytes());
-    out.push(VERSION);
-    out.extend_from_slice(records);
+    let mut length = 1_u32;
+    for part in records {
+        checksum.update(part);
+        length += part.len() as u32;
+    }
+    [&marker.to_be_bytes()[..], &length.to_be_bytes(), &checksum.finalize().to_be_bytes(), &[VERSION]].concat()
 }
 
 /// The name of a file with saved values.

@@ -143,7 +143,7 @@ mod tests {
             write(&mut entries, &mut positions, key);
         }
         let mut files = reader();
-        files.read_records(&entries.log.take().bytes).unwrap();
+        files.read_records(&entries.log.take().to_vec()).unwrap();
         (entries, positions, files)
     }
 
@@ -168,7 +168,7 @@ mod tests {
             turn += 1;
             entries.retain(0, |entry| entry.content().key()[0] % 40 != turn);
             write(&mut entries, &mut positions, 15 * turn);
-            let records = entries.log.take().bytes;
+            let records = entries.log.take().to_vec();
             new_files.read_records(&records).unwrap();
             all_files.read_records(&records).unwrap();
             assert_current(&all_files, &entries, &positions);
@@ -197,7 +197,7 @@ mod tests {
         entries.retain(0, |entry| entry.version() == 0);
         let mut versions = 1..;
         versions.by_ref().take(2_000).for_each(|version| push(&mut entries, version));
-        all_files.read_records(&entries.log.take().bytes).unwrap();
+        all_files.read_records(&entries.log.take().to_vec()).unwrap();
 
         let mut new_files = reader();
         let mut rewrite = Rewrite::default();
@@ -205,7 +205,7 @@ mod tests {
             rewrite.log_piece(&mut entries, Some(&positions), 1 << 20);
             assert!(entries.log.len() < PIECE_BYTES);
             push(&mut entries, versions.next().unwrap());
-            let records = entries.log.take().bytes;
+            let records = entries.log.take().to_vec();
             new_files.read_records(&records).unwrap();
             all_files.read_records(&records).unwrap();
             assert!(list(&all_files.entries) == list(&entries));
@@ -222,7 +222,7 @@ mod tests {
         write(&mut entries, &mut positions, 0);
         entries.log.begin(0);
         Rewrite::default().log_piece(&mut entries, Some(&positions), usize::MAX);
-        files.read_records(&entries.log.take().bytes).unwrap();
+        files.read_records(&entries.log.take().to_vec()).unwrap();
         assert_current(&files, &entries, &positions);
     }
 
@@ -232,7 +232,7 @@ mod tests {
         entries.log.omits_removals = true;
         while entries.sweep_next(Instant::from_millis(1), |entry| entry.version() > 50) {}
         assert!(!entries.log.has_omitted);
-        files.read_records(&entries.log.take().bytes).unwrap();
+        files.read_records(&entries.log.take().to_vec()).unwrap();
         assert_current(&files, &entries, &positions);
     }
 }

@@ -5,24 +5,21 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use swimring_membership::Instant;
-use swimring_membership::codec::{self, Slice};
+use swimring_membership::codec::Slice;
 use swimring_ring::KeyHash;
 
-pub(crate) use self::drafts::Draft;
 use self::drafts::Generation;
+pub(crate) use self::drafts::Draft;
+pub(crate) use self::records::Records;
 use super::GROUPS_LOG2;
 use super::collection::Kind;
 use super::encoding::{Item, encode};
-use super::entries::{Base, Entry};
+use super::entries::{Base, Entry, KeyValue};
 use super::past::History;
 use super::positions::PositionNote;
 
 mod drafts;
-
-/// A block ends after so many bytes. Damage costs a whole block.
-const BLOCK_BYTES: usize = 16 << 10;
-/// Most memory that is reserved for the next batch.
-const ROOM_BYTES_MAX: usize = 16 << 20;
+mod records;
 
 /// The first byte of the key of a note: that of a map whose name is empty.
 pub(crate) const NOTE_PREFIX: u8 = 0x80;
@@ -87,7 +84,7 @@ type Moved = VecDeque<(Instant, Vec<Entry>)>;
 pub(crate) struct Log {
     /// The clock of the files minus the node's clock, in milliseconds. `None`: nothing is logged.
     clock_offset_ms: Option<u64>,
-    bytes: Vec<u8>,
+    records: Records,
     /// If more changes wait for the disk, the log is dropped, and all entries are written again later.
     pub(crate) changes_max: usize,
     /// Whether a rewrite is adding records, and how many bytes it has added. These do not count as changes, so a group of any size fits.
@@ -96,8 +93,6 @@ pub(crate) struct Log {
     /// Whether entries are only noted in `deferred`, and follow in later batches. For the bulk of a large `{tag}`, without epochs.
     pub(crate) defers: bool,
     pub(crate) deferred: VecDeque<(KeyHash, Box<[u8]>)>,
-    /// Where blocks end in `bytes`.
-    ends: Vec<usize>,
     /// The group of the last record. A block ends only between groups, so it has a transaction as a whole.
     group: u64,
     /// Whether changes were not logged since the last complete rewrite.
@@ -118,13 +113,6 @@ pub(crate) struct Log {
     moved_earlier: Moved,
     generation: Generation,
     last_draft: u64,
-}
-
-/// Encoded records, and where blocks end in them.
-#[derive(Debug)]
-pub(crate) struct Records {
-    pub(crate) bytes: Vec<u8>,
-    pub(crate) ends: Vec<usize>,
 }
 
 impl Log {
@@ -149,12 +137,11 @@ impl Log {
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.bytes.len()
+        self.records.len()
     }
 
-    /// A batch exists twice while it is written: as records, and as blocks.
     pub(crate) fn memory(&self) -> usize {
-        self.len() + 2 * self.taken_bytes
+        self.len() + self.taken_bytes
     }
 
     /// The bytes that count towards [`changes_max`](Self::changes_max).
@@ -167,6 +154,9 @@ impl Log {
         // The edits of a collection need their base in the files.
         if self.defers && Kind::of(entry.content().value()).is_none() {
             self.deferred.push_back((entry.place(), entry.content().key().into()));
+        } else if let KeyValue::Provided(_, pages) = entry.content() {
+            let value = pages.slice_ref(entry.content().value());
+            self.push_with(entry.place(), |records| records.push_put(item(entry, b"", offset), value));
         } else {
             self.push(entry.place(), &Record::Put(item(entry, &entry.whole(), offset)));
         }
@@ -266,21 +256,27 @@ impl Log {
 
     /// Lets a block end here.
     pub(crate) fn end_step(&mut self) {
-        if self.len() - self.ends.last().unwrap_or(&0) >= BLOCK_BYTES {
-            self.ends.push(self.len());
-        }
+        self.records.allow_end_of_block();
     }
 
     fn push(&mut self, key_hash: KeyHash, record: &Record<'_>) {
-        let group = key_hash.0 >> (64 - GROUPS_LOG2);
-        if self.has_positions && self.has_gap && group >= self.mended_groups {
-            return;
+        self.push_with(key_hash, |records| records.push(record));
+    }
+
+    fn push_with(&mut self, key_hash: KeyHash, add: impl FnOnce(&mut Records)) {
+        let awaits_rewrite = self.has_positions && self.has_gap && group_of(key_hash) >= self.mended_groups;
+        if !awaits_rewrite {
+            self.append(key_hash, add);
         }
+    }
+
+    fn append(&mut self, key_hash: KeyHash, add: impl FnOnce(&mut Records)) {
+        let group = group_of(key_hash);
         if std::mem::replace(&mut self.group, group) != group && !self.has_positions {
             self.end_step();
         }
         let before = self.len();
-        codec::encode(record, &mut self.bytes);
+        add(&mut self.records);
         if self.is_rewriting {
             self.rewritten_bytes += self.len() - before;
         } else if self.changed_bytes() > self.changes_max {
@@ -292,9 +288,12 @@ impl Log {
     pub(crate) fn take(&mut self) -> Records {
         self.rewritten_bytes = 0;
         self.taken_bytes = self.len();
-        let room = Vec::with_capacity((self.len() + self.len() / 4).min(ROOM_BYTES_MAX));
-        Records { bytes: std::mem::replace(&mut self.bytes, room), ends: std::mem::take(&mut self.ends) }
+        self.records.take()
     }
+}
+
+fn group_of(key_hash: KeyHash) -> u64 {
+    key_hash.0 >> (64 - GROUPS_LOG2)
 }
 
 fn item<'a>(entry: &'a Entry, value: &'a [u8], clock_offset_ms: u64) -> Item<'a> {

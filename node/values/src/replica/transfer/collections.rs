@@ -130,7 +130,7 @@ mod tests {
             self.receiver.want(&self.source, Priority::Background);
             let sent = self.receiver.pull(&mut self.source).iter().sum();
             assert!(self.receiver.transfers.poll_arrival().unwrap().is_exact);
-            self.files.read_records(&self.receiver.stored.entries.log.take().bytes).unwrap();
+            self.files.read_records(&self.receiver.stored.entries.log.take().to_vec()).unwrap();
             sent
         }
 
@@ -139,7 +139,7 @@ mod tests {
             let Store { stored, transfers: Transfers { staging, .. }, .. } = &mut self.receiver;
             let staged = staging.take(Named::of(stored, &staging.group(0)[0]).version).unwrap();
             stored.entries.replace_by(staged);
-            let records = stored.entries.log.take().bytes;
+            let records = stored.entries.log.take().to_vec();
             self.files.read_records(&records).unwrap();
             let list = |entries: &Entries| entries.group(0)[0].whole().into_owned();
             assert!(list(&stored.entries) == list(&self.source.stored.entries));
