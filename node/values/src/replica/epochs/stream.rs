@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use bytes::Bytes;
 use swimring_forwarder::wire::LANE_BODY_BYTES_MAX;
 use swimring_membership::ordered::OrderedMap;
 
@@ -18,7 +19,7 @@ const WINDOW_FOR_NEW_FRAMES: u64 = 4;
 
 #[derive(Debug)]
 pub(super) struct Piece {
-    pub(super) bytes: Vec<u8>,
+    pub(super) bytes: Bytes,
     pub(super) ends_frame: bool,
 }
 
@@ -80,14 +81,15 @@ impl Outbound {
     }
 
     fn cut_frame(&mut self) {
-        let frame = std::mem::take(&mut self.open).close();
+        let frame = Bytes::from(std::mem::take(&mut self.open).close());
         self.piece_bytes += frame.len();
         if frame.len() <= SEGMENT_BYTES_MAX {
             self.pieces.push_back(Piece { bytes: frame, ends_frame: true });
         } else {
             let last = (frame.len() - 1) / SEGMENT_BYTES_MAX;
             let chunks = frame.chunks(SEGMENT_BYTES_MAX).enumerate();
-            self.pieces.extend(chunks.map(|(at, bytes)| Piece { bytes: bytes.into(), ends_frame: at == last }));
+            self.pieces
+                .extend(chunks.map(|(at, bytes)| Piece { bytes: frame.slice_ref(bytes), ends_frame: at == last }));
         }
         let end = self.received + self.pieces.len() as u64;
         self.unconfirmed.extend(self.first_open_step.take().map(|first| (end, first)));
@@ -142,8 +144,10 @@ impl Inbound {
 
     pub(super) fn handle_segment(&mut self, segment: &Segment<'_>) {
         if (self.next..self.next + WINDOW).contains(&segment.number) {
-            self.waiting
-                .insert(segment.number, Piece { bytes: segment.bytes.0.into(), ends_frame: segment.ends_frame });
+            self.waiting.insert(
+                segment.number,
+                Piece { bytes: segment.bytes.0.to_vec().into(), ends_frame: segment.ends_frame },
+            );
         }
     }
 
@@ -152,9 +156,9 @@ impl Inbound {
             let Piece { bytes, ends_frame } = self.waiting.remove(&self.next)?;
             self.next += 1;
             if self.partial.is_empty() {
-                self.partial = bytes;
+                self.partial = bytes.into();
             } else {
-                self.partial.extend(bytes);
+                self.partial.extend_from_slice(&bytes);
             }
             if ends_frame {
                 return Some(std::mem::take(&mut self.partial));
