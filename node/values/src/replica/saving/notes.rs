@@ -9,7 +9,7 @@ use swimring_membership::codec::{self, Slice};
 use crate::replica::outages::Losses;
 use crate::replica::stored::durability::Seal;
 use crate::replica::stored::lineage::Lineage;
-use crate::replica::stored::log::{NOTE_PREFIX, Record};
+use crate::replica::stored::log::{NOTE_PREFIX, Record, RepeatedValue};
 use crate::replica::stored::past::Coverage;
 use crate::replica::stored::positions::PositionNote;
 
@@ -23,6 +23,8 @@ pub(super) enum Note {
     Seal(Seal),
     /// Since 0.1.5, in the era of the seal before it.
     Lineage(Lineage),
+    /// Since 0.1.7. The log writes these.
+    Repeats(RepeatedValue),
 }
 
 /// Precedes each checkpoint.
@@ -88,7 +90,10 @@ const NANOS_PER_MILLI: u64 = 1_000_000;
 
 #[cfg(test)]
 mod tests {
+    use swimring_membership::codec::Blob;
+
     use super::*;
+    use crate::replica::stored::entries::Base;
 
     /// All later releases have to read these.
     #[test]
@@ -104,6 +109,11 @@ mod tests {
         assert_eq!(Note::decode(&codec::decode_long(&records).unwrap()), Some(Note::Stamp(stamp)));
         Note::Losses(Losses::default()).encode(&mut records);
         assert_eq!(records, [2, 0, 11, 0x80, 0, 1, 2, 8, 3, 7, 1, 4, 5, 6, 2, 0, 4, 0x80, 1, 0, 0]);
+        let repeated = RepeatedValue { draft: 1, key_hash: 2, key: Blob(b"k".into()), version: Base(3, 4) };
+        assert_eq!(
+            Note::decode(&Record::Remove(0, Slice(b"\x80\x05\x01\x02\x01k\x03\x04"))),
+            Some(Note::Repeats(repeated))
+        );
     }
 
     #[test]

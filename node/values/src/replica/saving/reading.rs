@@ -16,7 +16,7 @@ use crate::replica::stored::durability::Seal;
 use crate::replica::stored::encoding::Item;
 use crate::replica::stored::entries::{Assembled, Base, Change, Edited, Entries, Entry, KeyValue, StoreLimits};
 use crate::replica::stored::lineage::Lineage;
-use crate::replica::stored::log::{Checkpoint, Record};
+use crate::replica::stored::log::{Checkpoint, Record, RepeatedValue};
 use crate::replica::stored::positions::Positions;
 
 /// A file has a format that this release does not know.
@@ -50,10 +50,17 @@ pub struct Reader {
     pub(crate) lineage: Lineage,
     pub(crate) has_patches: bool,
     /// By their numbers.
-    drafts: OrderedMap<u64, Collection>,
+    drafts: OrderedMap<u64, ReadDraft>,
     now: Instant,
     time_of_day_ms: u64,
     allocate: fn(&[u8], &[u8]) -> KeyValue,
+}
+
+#[derive(Debug)]
+struct ReadDraft {
+    collection: Collection,
+    /// Whether it shares the leaves of an entry, and so needs none of its pieces.
+    is_shared: bool,
 }
 
 impl Reader {
@@ -110,10 +117,13 @@ impl Reader {
                 }
                 Record::Put(item) => self.entries.replace(self.change_of(&item, item.value.0)),
                 Record::BeginDraft { number, kind } => {
-                    self.drafts.insert(number, Collection::new(Kind::of(&[kind]).ok_or(LaterFormat)?));
+                    let collection = Collection::new(Kind::of(&[kind]).ok_or(LaterFormat)?);
+                    self.drafts.insert(number, ReadDraft { collection, is_shared: false });
                 }
                 Record::ExtendDraft { number, edits } => {
-                    self.drafts.entry(number).and_modify(|draft| draft.apply(edits.0));
+                    if let Some(draft) = self.drafts.get_mut(&number).filter(|draft| !draft.is_shared) {
+                        draft.collection.apply(edits.0);
+                    }
                 }
                 Record::FinishDraft { number, draft_bytes, item } => self.finish_draft(number, draft_bytes, &item),
                 Record::Edit(item, base) => {
@@ -138,6 +148,7 @@ impl Reader {
                         seal = Some(found);
                     }
                     Some(Note::Lineage(news)) => self.lineage.append(news),
+                    Some(Note::Repeats(repeated)) => self.share_draft(&repeated),
                     Some(Note::Stamp(_)) => {}
                     None => self
                         .entries
@@ -164,9 +175,19 @@ impl Reader {
         }
     }
 
+    /// After a crash during a rewrite, both the earlier and the later files have a collection. Twice its size may not fit.
+    fn share_draft(&mut self, repeated: &RepeatedValue) {
+        let held = self.entries.find(KeyHash(repeated.key_hash), &repeated.key.0);
+        let same = held.filter(|held| held.base() == Some(repeated.version));
+        if let Some(collection) = same.and_then(Entry::collection).cloned() {
+            self.drafts.insert(repeated.draft, ReadDraft { collection, is_shared: true });
+        }
+    }
+
     /// A draft is shorter if one of its blocks is damaged.
     fn finish_draft(&mut self, number: u64, draft_bytes: usize, item: &Item<'_>) {
-        if let Some(mut collection) = self.drafts.remove(&number).filter(|draft| draft.whole_bytes() == draft_bytes) {
+        let draft = self.drafts.remove(&number).map(|draft| draft.collection);
+        if let Some(mut collection) = draft.filter(|draft| draft.whole_bytes() == draft_bytes) {
             collection.apply(item.value.0);
             self.entries.replace_by(Assembled::of(collection).into_entry(self.change_of(item, b"")));
         }

@@ -1,7 +1,10 @@
 //! Adds all entries to the log, in pieces, while they are being written.
 //!
 //! After a crash, the pieces are replayed on top of the earlier files. They only repeat what those have, so a group can
-//! end anywhere. That does not hold after a gap in the log: a group then replaces its earlier state in one block.
+//! end anywhere. That does not hold after a gap in the log: a group then replaces its earlier state in one block,
+//! and the drafts of its large collections precede that.
+
+use swimring_membership::codec::Blob;
 
 use crate::replica::stored::collection::Pieces;
 use crate::replica::stored::entries::{Entries, Entry};
@@ -20,6 +23,8 @@ pub(super) struct Rewrite {
     logged_from: Option<usize>,
     /// The collections among those that are not complete yet.
     drafting: Vec<Drafting>,
+    /// After a gap: the complete drafts that wait for the block of their group, by the numbers of their keys.
+    drafted: Vec<(u64, Draft)>,
 }
 
 #[derive(Debug)]
@@ -33,10 +38,12 @@ impl Drafting {
     fn begin(entries: &mut Entries, group: usize, at: usize) -> Option<Self> {
         let entry = &entries.group(group)[at];
         let key = entries.key_number(entry.content().key());
+        let name = Blob(entry.content().key().into());
         let key_hash = entry.place();
         let version = entry.base()?;
         let collection = entry.collection()?.clone();
         let draft = entries.log.begin_draft(key_hash, collection.kind(), version)?;
+        entries.log.note_repetition(&draft, name);
         Some(Self { key, draft, pieces: collection.pieces() })
     }
 }
@@ -44,14 +51,16 @@ impl Drafting {
 impl Rewrite {
     /// A collection with more than `whole_bytes_max` is logged as a draft.
     pub(super) fn log_piece(&mut self, entries: &mut Entries, positions: Option<&Positions>, whole_bytes_max: usize) {
-        let Some(Drafting { key, draft, pieces }) = self.drafting.last_mut() else {
+        let Some(mut drafting) = self.drafting.pop() else {
             return self.log_entries(entries, positions, whole_bytes_max);
         };
-        if let Some(edits) = pieces.next() {
-            entries.log.extend_draft(draft, &edits);
+        if let Some(edits) = drafting.pieces.next() {
+            entries.log.extend_draft(&drafting.draft, &edits);
+            self.drafting.push(drafting);
+        } else if entries.log.has_gap {
+            self.drafted.push((drafting.key, drafting.draft));
         } else {
-            entries.finish_draft(self.group, *key, draft);
-            self.drafting.pop();
+            entries.finish_draft(self.group, drafting.key, &drafting.draft);
         }
     }
 
@@ -60,12 +69,23 @@ impl Rewrite {
         let bytes = if entries.log.has_gap { usize::MAX } else { PIECE_BYTES };
         let piece = entries.piece_before(group, self.logged_from, bytes);
         let is_huge = |entry: &Entry| entry.collection().is_some() && entry.whole_bytes() > whole_bytes_max;
+        // The positions of the entries that drafts stand for.
+        let mut left_out = Vec::new();
         for at in piece.clone() {
-            if is_huge(&entries.group(group)[at]) {
-                self.drafting.extend(Drafting::begin(entries, group, at));
+            let entry = &entries.group(group)[at];
+            if self.is_drafted(entries, entry) {
+                left_out.push(at);
+            } else if is_huge(entry)
+                && let Some(drafting) = Drafting::begin(entries, group, at)
+            {
+                self.drafting.push(drafting);
+                left_out.push(at);
             }
         }
         let has_drafts = !self.drafting.is_empty();
+        if has_drafts && entries.log.has_gap {
+            return;
+        }
         let is_last = piece.start == 0 && !has_drafts;
         let log = &mut entries.log;
         log.mended_groups = log.mended_groups.max(group as u64 + 1);
@@ -79,7 +99,14 @@ impl Rewrite {
         }
         self.logged_from = (!is_last).then_some(piece.start);
         self.group += usize::from(is_last);
-        entries.log_piece(group, piece, |entry| has_drafts && is_huge(entry));
+        entries.log_piece(group, piece.filter(|at| !left_out.contains(at)));
+        for (key, draft) in self.drafted.drain(..) {
+            entries.finish_draft(group, key, &draft);
+        }
+    }
+
+    fn is_drafted(&self, entries: &Entries, entry: &Entry) -> bool {
+        self.drafted.iter().any(|(key, _)| *key == entries.key_number(entry.content().key()))
     }
 }
 
@@ -176,14 +203,18 @@ mod tests {
         assert_current(&new_files, &entries, &positions);
     }
 
-    #[test]
-    fn a_huge_list_is_rewritten_in_pieces_while_it_is_edited_and_a_crash_after_any_loses_nothing() {
-        let (mut entries, positions, mut all_files) = saved_tag();
-        let push = |entries: &mut Entries, version: u64| {
-            let edits = &encode_edits([Edit::Insert(0, Slice(&version.to_be_bytes().repeat(100)))]);
-            entries.edit(Edited { key_hash: TAG, key: b"z", edits, version, expires: None, writes: 1, copies: 1 });
-        };
-        let list = |entries: &Entries| entries.find(TAG, b"z").unwrap().whole().into_owned();
+    fn push(entries: &mut Entries, version: u64) {
+        let edits = &encode_edits([Edit::Insert(0, Slice(&version.to_be_bytes().repeat(100)))]);
+        entries.edit(Edited { key_hash: TAG, key: b"z", edits, version, expires: None, writes: 1, copies: 1 });
+    }
+
+    fn list(entries: &Entries) -> Vec<u8> {
+        entries.find(TAG, b"z").unwrap().whole().into_owned()
+    }
+
+    /// A list of 1.6 MB in the version 2,000, and the files that have it.
+    fn saved_list() -> (Entries, Positions, Reader) {
+        let (mut entries, positions, mut files) = saved_tag();
         let content = KeyValue::new(b"z", &Collection::new(Kind::List).encode());
         entries.replace(Change {
             place: TAG,
@@ -195,10 +226,54 @@ mod tests {
             is_deleted: false,
         });
         entries.retain(0, |entry| entry.version() == 0);
-        let mut versions = 1..;
-        versions.by_ref().take(2_000).for_each(|version| push(&mut entries, version));
-        all_files.read_records(&entries.log.take().to_vec()).unwrap();
+        for version in 1..=2_000 {
+            push(&mut entries, version);
+        }
+        files.read_records(&entries.log.take().to_vec()).unwrap();
+        (entries, positions, files)
+    }
 
+    #[test]
+    fn a_start_after_a_crash_in_a_rewrite_keeps_a_huge_list_only_once() {
+        let (mut entries, positions, mut files) = saved_list();
+        let middle = |files: &Reader| {
+            let list = files.entries.find(TAG, b"z").and_then(Entry::collection).unwrap();
+            list.range(1_000..1_001).next().unwrap().value().as_ptr()
+        };
+        let before = middle(&files);
+        let mut rewrite = Rewrite::default();
+        while rewrite.group == 0 {
+            rewrite.log_piece(&mut entries, Some(&positions), 1 << 20);
+        }
+        files.read_records(&entries.log.take().to_vec()).unwrap();
+        assert_eq!(middle(&files), before);
+    }
+
+    #[test]
+    fn after_a_gap_a_huge_list_is_written_in_pieces_and_replaces_its_earlier_state_at_once() {
+        let (mut entries, positions, mut files) = saved_list();
+        let earlier = list(&entries);
+        entries.log.abandon();
+        let mut versions = 2_001..;
+        push(&mut entries, versions.next().unwrap());
+        entries.log.begin(0);
+        let mut rewrite = Rewrite::default();
+        while rewrite.group == 0 {
+            assert!(list(&files.entries) == earlier);
+            push(&mut entries, versions.next().unwrap());
+            rewrite.log_piece(&mut entries, Some(&positions), 1 << 20);
+            assert!(entries.log.len() < PIECE_BYTES);
+            files.read_records(&entries.log.take().to_vec()).unwrap();
+        }
+        assert_current(&files, &entries, &positions);
+        assert!(list(&files.entries) == list(&entries));
+        assert!(!entries.log.has_drafts());
+    }
+
+    #[test]
+    fn a_huge_list_is_rewritten_in_pieces_while_it_is_edited_and_a_crash_after_any_loses_nothing() {
+        let (mut entries, positions, mut all_files) = saved_list();
+        let mut versions = 2_001..;
         let mut new_files = reader();
         let mut rewrite = Rewrite::default();
         while rewrite.group == 0 {

@@ -9,7 +9,7 @@ use swimring_membership::codec::Slice;
 use swimring_ring::KeyHash;
 
 use self::drafts::Generation;
-pub(crate) use self::drafts::Draft;
+pub(crate) use self::drafts::{Draft, RepeatedValue};
 pub(crate) use self::records::Records;
 use super::GROUPS_LOG2;
 use super::collection::Kind;

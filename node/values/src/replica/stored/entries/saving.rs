@@ -32,10 +32,10 @@ impl Entries {
         start..end
     }
 
-    /// Adds the entries at these positions of a group to the log, unless they are left out.
-    pub(crate) fn log_piece(&mut self, group: usize, positions: Range<usize>, is_left_out: impl Fn(&Entry) -> bool) {
-        for entry in self.groups[group].entries[positions].iter().filter(|entry| !is_left_out(entry)) {
-            self.log.put(entry);
+    /// Adds the entries at these positions of a group to the log.
+    pub(crate) fn log_piece(&mut self, group: usize, positions: impl Iterator<Item = usize>) {
+        for at in positions {
+            self.log.put(&self.groups[group].entries[at]);
         }
     }
 

@@ -4,13 +4,27 @@
 
 use std::sync::Arc;
 
-use swimring_membership::codec::Slice;
+use serde::{Deserialize, Serialize};
+use swimring_membership::codec::{Blob, Slice};
 use swimring_membership::ordered::OrderedSet;
 use swimring_ring::KeyHash;
 
-use super::{Log, Record, item};
+use super::{Log, NOTE_PREFIX, Record, item};
 use crate::replica::stored::collection::Kind;
+use crate::replica::stored::encoding::encode;
 use crate::replica::stored::entries::{Base, Entry};
+
+/// The kind of the notes about a [`RepeatedValue`], among all notes.
+const REPEATED_VALUE_NOTE: u8 = 5;
+
+/// A draft repeats this version of a key. A start that has it from earlier files need not build it a second time.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub(crate) struct RepeatedValue {
+    pub(crate) draft: u64,
+    pub(crate) key_hash: u64,
+    pub(crate) key: Blob,
+    pub(crate) version: Base,
+}
 
 /// The files since the last rewrite has begun.
 #[derive(Debug, Default)]
@@ -36,17 +50,27 @@ impl Log {
         Arc::strong_count(&self.generation.token) > 1
     }
 
-    /// `None` while the log leaves out records.
+    /// `None` while nothing is logged. A draft changes no group, so its records are logged even during a gap.
     pub(crate) fn begin_draft(&mut self, key_hash: KeyHash, kind: Kind, version: Base) -> Option<Draft> {
-        if !self.is_on() || self.has_gap {
+        if !self.is_on() {
             return None;
         }
         self.last_draft += 1;
         let draft =
             Draft { number: self.last_draft, key_hash, version, generation: Arc::clone(&self.generation.token) };
         self.generation.unfinished.insert(draft.number);
-        self.push(key_hash, &Record::BeginDraft { number: draft.number, kind: kind as u8 });
+        self.push_of(&draft, &Record::BeginDraft { number: draft.number, kind: kind as u8 });
         Some(draft)
+    }
+
+    pub(crate) fn note_repetition(&mut self, draft: &Draft, key: Blob) {
+        let repeated = RepeatedValue { draft: draft.number, key_hash: draft.key_hash.0, key, version: draft.version };
+        let note = encode(&(NOTE_PREFIX, REPEATED_VALUE_NOTE, repeated));
+        self.push_of(draft, &Record::Remove(0, Slice(&note)));
+    }
+
+    fn push_of(&mut self, draft: &Draft, record: &Record<'_>) {
+        self.append(draft.key_hash, |records| records.push(record));
     }
 
     fn has(&self, draft: &Draft) -> bool {
@@ -55,7 +79,7 @@ impl Log {
 
     pub(crate) fn extend_draft(&mut self, draft: &Draft, edits: &[u8]) {
         if self.has(draft) {
-            self.push(draft.key_hash, &Record::ExtendDraft { number: draft.number, edits: Slice(edits) });
+            self.push_of(draft, &Record::ExtendDraft { number: draft.number, edits: Slice(edits) });
             self.end_step();
         }
     }
