@@ -2,13 +2,15 @@
 //! [`codec`], and errors are text.
 
 use axum::Router;
-use axum::extract::{DefaultBodyLimit, Query, State};
+use axum::body::HttpBody;
+use axum::extract::{DefaultBodyLimit, FromRequest, Query, Request, State};
 use axum::http::StatusCode;
 use axum::routing::post;
 use bytes::Bytes;
+use http_body_util::BodyExt;
 use serde::Deserialize;
 use swimring_membership::codec;
-use swimring_redis::rdb::Record;
+use swimring_redis::rdb::{Reason, Record};
 pub use swimring_redis::transfer::export::{Page, Position};
 pub use swimring_redis::transfer::import::{BATCH_BYTES_MAX, Verdict};
 pub use swimring_redis::transfer::{PARCEL_TIMEOUT, PATIENCE};
@@ -57,8 +59,17 @@ async fn piece(State(node): State<Swimring>, body: Bytes) -> Encoded {
 }
 
 /// Takes a list of records, and returns a [`Verdict`] for each.
-async fn batch(State(node): State<Swimring>, Query(options): Query<Options>, body: Bytes) -> Encoded {
+async fn batch(State(node): State<Swimring>, Query(options): Query<Options>, request: Request) -> Encoded {
+    let bytes = request.body().size_hint().lower() as usize;
+    // So long a batch has only one record.
+    if node.values.store().is_some_and(|store| !import::can_take(store, bytes)) {
+        let mut body = request.into_body();
+        while let Some(Ok(_)) = body.frame().await {}
+        return Ok(encode(&vec![Verdict::Skipped(Reason::Full)]));
+    }
+    let body = Bytes::from_request(request, &()).await.map_err(|refusal| (refusal.status(), refusal.body_text()))?;
     let records: Vec<Record> = codec::decode_huge(&body).map_err(malformed)?;
+    drop(body);
     Ok(encode(&import::batch(&node.redis, &records, options.replace).await.map_err(unavailable)?))
 }
 

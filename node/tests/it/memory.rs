@@ -61,6 +61,25 @@ fn clients_whose_long_commands_exceed_the_budget_together_take_turns() {
 }
 
 #[test]
+fn a_node_copies_no_collection_as_a_whole_that_its_budget_has_no_room_for() {
+    let testbed = Testbed::new();
+    let [a] = testbed.cluster(&[REDIS, &["--memory", "160MiB", "--majority", "--expect", "1"]].concat());
+    let mut client = RedisClient::of(&a);
+    let job = "j".repeat(500_000);
+    for length in 1..=40 {
+        wait_until("the list grows", || client.ask(&["RPUSH", "{jobs}list", &job]) == format!(":{length}"));
+    }
+    for target in ["{jobs}other", "other"] {
+        assert!(client.ask(&["RENAME", "{jobs}list", target]).starts_with("-OOM"));
+    }
+    let file = testbed.path_to("backup.rdb");
+    assert_eq!(a.ask(&["data", "export", &file]).0, Some(0));
+    assert_eq!(talk(&a, "LLEN {jobs}list\nDEL {jobs}list"), ":40 :1");
+    let (code, report) = a.ask(&["data", "import", &file]);
+    assert!(code == Some(1) && report.contains("skipped 1: the owner has no room"), "{code:?} {report}");
+}
+
+#[test]
 fn an_operator_finds_the_largest_keys_and_tags_and_a_bundle_names_none() {
     let testbed = Testbed::new();
     let [a] = testbed.cluster(REDIS);

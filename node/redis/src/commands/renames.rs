@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use swimring_values::replica::Basis;
 use swimring_values::replica::stored::collection::count_elements;
+use swimring_values::replica::stored::entries::Entry;
 
 use super::reply::Reply;
 use super::run::{CommandResult, Database, KeyCommand, integer, syntax_error};
@@ -13,10 +14,19 @@ pub const DUMP: &str = "SWIMRING.DUMP";
 /// The command that stores what [`DUMP`] has read under another key. With `NX` at the end, only if it has no value. The answer is its new version, or 0.
 pub const RESTORE: &str = "SWIMRING.RESTORE";
 
+/// Whether a command makes a copy of the whole value of its first key.
+pub(crate) fn copies_whole_value(name: &[u8]) -> bool {
+    ["RENAME", "RENAMENX", "COPY"].iter().any(|known| name.eq_ignore_ascii_case(known.as_bytes()))
+}
+
 pub(super) fn dispatch<W>(database: &mut Database<'_, W>, command: KeyCommand<'_>) -> CommandResult {
     let KeyCommand { name, key, arguments } = command;
     if name == RESTORE {
         return restore(database, key, arguments);
+    }
+    let bytes = database.entry(key).map_or(0, Entry::whole_bytes);
+    if !database.store.can_handle_whole(bytes) {
+        return Err(database.refuse_as_full());
     }
     let Some(held) = database.entry(key) else {
         return match name {

@@ -45,6 +45,11 @@ impl Allowance {
         Ok(())
     }
 
+    /// Fails if so many bytes could not be taken.
+    pub(crate) fn check(&self, bytes: usize) -> Result<(), Exceeded> {
+        if bytes <= self.0 { Ok(()) } else { Err(Exceeded::Memory) }
+    }
+
     pub(crate) fn give_back(&mut self, bytes: usize) {
         self.0 += bytes;
     }

@@ -65,10 +65,15 @@ pub(crate) fn service(store: Store) -> Entry {
         let store = store.clone();
         async move {
             let calls = store.calls().ok_or("the node has ended")?;
+            // So long a batch has only one record.
+            if parcels::length_of(&request.body).is_some_and(|bytes| !can_take(&store, bytes)) {
+                return Ok(encode(&vec![Some(Verdict::Skipped(Reason::Full))]));
+            }
             let Outcome::Ok(body) = parcels::unwrap(&calls, request.body).await else {
                 return Err("a large collection could not be fetched from the importing node; try again".into());
             };
             let batch = codec::decode_huge(&body).map_err(|_| "these are not records")?;
+            drop(body);
             let (verdicts, copies) =
                 store_all(&store, &batch).await.ok_or("a key is not valid, or the node has ended")?;
             for copied in copies {
@@ -78,6 +83,11 @@ pub(crate) fn service(store: Store) -> Entry {
         }
     };
     Entry::built_in(answer).uncounted()
+}
+
+/// Whether this node has the memory for a batch of so many bytes.
+pub fn can_take(store: &Store, bytes: usize) -> bool {
+    store.with(|replica| replica.can_handle_whole(bytes)) != Some(false)
 }
 
 async fn store_all(store: &Store, batch: &Batch<Record>) -> Option<(Vec<Option<Verdict>>, Vec<Copied>)> {

@@ -91,6 +91,12 @@ pub(crate) fn is_slip(received: &[u8]) -> bool {
     received.first() == Some(&SLIP)
 }
 
+/// The length of the message for which a slip stands.
+pub(crate) fn length_of(received: &[u8]) -> Option<usize> {
+    let Ok((SLIP, slip)) = codec::decode::<(u8, Slip)>(received) else { return None };
+    Some(slip.bytes)
+}
+
 /// The message that [`Parcels::wrap`] has got, or the outcome of the call that has failed.
 pub(crate) async fn unwrap(calls: &Arc<Calls>, received: Bytes) -> Outcome<Bytes> {
     let Ok((SLIP, slip)) = codec::decode::<(u8, Slip)>(&received) else { return Outcome::Ok(received) };

@@ -7,6 +7,9 @@ use super::Replica;
 use super::stored::budget::{Budget, Level};
 use super::stored::entries::StoreLimits;
 
+/// A whole value is read, sent, received, stored and replicated. One node may do all of that.
+const WHOLE_COPIES: usize = 5;
+
 impl<W> Replica<W> {
     pub(crate) fn set_budget(&mut self, budget: Budget) {
         self.stored.entries.budget = budget;
@@ -16,6 +19,12 @@ impl<W> Replica<W> {
         self.stored.config.limits = limits;
         self.stored.entries.set_limits(limits);
         self.stored.entries.budget.resize(budget);
+    }
+
+    /// Whether the budget has room to handle a collection of so many bytes in one piece. That of any other value is in the pool.
+    #[doc(hidden)]
+    pub fn can_handle_whole(&self, bytes: usize) -> bool {
+        !self.is_too_long(bytes) || bytes.saturating_mul(WHOLE_COPIES) <= self.stored.entries.spare_memory()
     }
 
     /// See [`Budget::keep_room_for_takeover`].

@@ -13,10 +13,10 @@ use swimring_values::replica::stored::entries::{Change, Entry, Full, KeyValue, P
 use swimring_values::replica::{self, Basis, Intent, StoreConfig, WriteOptions};
 use swimring_values::store::{Replica, Store};
 
-use crate::commands::inline_key;
 use crate::commands::reply::Reply;
 use crate::commands::run::{Database, full};
 use crate::commands::table::count_keys;
+use crate::commands::{inline_key, renames};
 use crate::lua::{Allowance, Exceeded, Limits};
 
 /// The follower for which the copies of collections remember their edits: the store.
@@ -122,6 +122,10 @@ impl Workspace {
             }
         }
         let Self { now, key_hash, writer, .. } = *self;
+        if renames::copies_whole_value(command[0]) {
+            let source = self.copies.entries().find(key_hash, &names[0]);
+            self.allowance.check(source.map_or(0, Entry::whole_bytes))?;
+        }
         let reply =
             Database { store: &mut self.copies, now, unix_ms, place: key_hash, number, copies: 0, writer }.run(command);
         for name in &names {
