@@ -12,6 +12,7 @@ pub(crate) mod key_listing;
 pub(crate) mod keyspace;
 pub(crate) mod known_scripts;
 mod receipts;
+mod replies;
 pub(crate) mod scripts;
 pub(crate) mod service;
 pub(crate) mod signals;

@@ -57,6 +57,28 @@ fn many_readers_and_writers_of_a_large_value_take_turns_beside_a_modest_client()
 }
 
 #[test]
+fn scripts_with_long_replies_take_turns_and_write_once() {
+    crate::seeds([0]).run(async |sim| {
+        let stores = Stores::start(&sim, 3, budgeted).await;
+        let value = "v".repeat(300_000);
+        Client::of(&sim, 0).run(&["SET", "{tag}large", &value]).await;
+        let script = "redis.call('INCR', KEYS[2]) return redis.call('GET', KEYS[1])";
+        let command = ["EVAL", script, "2", "{tag}large", "{tag}count"];
+        let mut stalled = Vec::from_iter((0..20).map(|_| Client::of(&sim, 0)));
+        for client in &mut stalled {
+            client.connection.send(&[&command]).await.expect("the connection is open");
+        }
+        sleep(SECOND).await;
+        let taken = stores.of(0).memory_use().clients;
+        assert!(taken < 5_000_000, "the node holds the replies of all: {taken}");
+
+        let replies = join_all(stalled.iter_mut().map(|client| client.connection.receive())).await;
+        assert!(replies.into_iter().all(|reply| reply.is_ok_and(|reply| reply.bytes() == value.len())));
+        assert_eq!(Client::of(&sim, 0).run(&["GET", "{tag}count"]).await, Reply::text("20"));
+    });
+}
+
+#[test]
 fn a_client_that_has_stopped_reading_is_dropped_only_once_another_one_needs_its_memory() {
     crate::seeds([0]).run(async |sim| {
         Stores::start(&sim, 3, budgeted).await;

@@ -13,14 +13,14 @@ use swimring_runtime::lock::Lock;
 use swimring_runtime::service::HandlerError;
 use swimring_values::encode;
 use swimring_values::replica::stored::entries::Entry;
-use swimring_values::store::pool::Pool;
+use swimring_values::store::pool::{Permit, Pool, Stage};
 use swimring_values::store::{Copied, Mode, Replica, Retry, Step, Store};
 
 pub(crate) use self::program::Program;
 use self::running::{Attempt, Completion, Ending, RunResult, Running};
 use self::turns::Turns;
-use super::Resources;
 use super::background::{self, Priority};
+use super::{Resources, replies};
 use crate::channels::{Channels, Message};
 use crate::commands::refusal::{Answer, OwnerRefusal};
 use crate::commands::reply::Reply;
@@ -46,6 +46,11 @@ const STEPS_AT_ONCE: usize = 8;
 /// How long before its deadline a program is refused.
 const REFUSAL_TIME: Duration = Duration::from_millis(500);
 
+/// The most memory in Lua, and for each thing that a script builds outside of it.
+const MEMORY_BYTES_MAX: usize = 64 << 20;
+/// A script reserves its limit twice: for Lua, and for what it builds outside of it.
+const MEMORY_COPIES: usize = 2;
+
 const FAILED: &str = "the script has failed: the log of the node says why";
 
 /// Where a program runs. If one of its scripts exceeds the limits there, it starts again in the next tier.
@@ -63,8 +68,8 @@ impl Tier {
     fn limits(self) -> Limits {
         match self {
             Self::Quick => Limits { time: Duration::from_millis(1), memory_bytes: 1 << 20 },
-            Self::Background => Limits { time: Duration::from_millis(100), memory_bytes: 64 << 20 },
-            Self::Longest => Limits { time: Duration::from_secs(2), memory_bytes: 64 << 20 },
+            Self::Background => Limits { time: Duration::from_millis(100), memory_bytes: 8 << 20 },
+            Self::Longest => Limits { time: Duration::from_secs(2), memory_bytes: MEMORY_BYTES_MAX },
         }
     }
 
@@ -149,11 +154,16 @@ impl Runner {
     fn first_attempt(&self, program: &Program) -> Attempt {
         let is_long = program.scripts().any(|script| script.text.len() > QUICK_TEXT_BYTES_MAX);
         let tier = if is_long { Tier::Background } else { Tier::Quick };
-        Attempt { tier, seed: self.draw_seed(), refused: OrderedMap::new() }
+        let memory_bytes_max = MEMORY_BYTES_MAX.min(self.pool.request_bytes_max() / MEMORY_COPIES);
+        Attempt { tier, memory_bytes_max, seed: self.draw_seed(), refused: OrderedMap::new() }
     }
 
     /// Returns the encoded [`BatchReplies`]. The messages of scripts are sent once the changes are stored.
-    pub(super) async fn run(self: &Arc<Self>, program: Program) -> Result<Step<Bytes>, HandlerError> {
+    pub(super) async fn run(
+        self: &Arc<Self>,
+        program: Program,
+        permit: Option<Permit>,
+    ) -> Result<Step<Bytes>, HandlerError> {
         program.count_in_load(&self.store);
         let received = program.request.received;
         let Step::Done(Finished { answer, refusals, copied, messages }) =
@@ -164,7 +174,8 @@ impl Runner {
         let calls = self.store.calls().ok_or("the node has ended")?;
         let timing = Timing { received, ran: calls.clock.now() };
         finish(&self.store, &self.channels, copied, messages).await?;
-        Ok(Step::Done(self.parcels.wrap(&calls, timing.explain(&self.store, &calls, answer, Some(refusals)))))
+        let answer = Permit::attach(permit, timing.explain(&self.store, &calls, answer, Some(refusals)));
+        Ok(Step::Done(self.parcels.wrap(&calls, answer)))
     }
 
     async fn run_until_stored(self: &Arc<Self>, program: &Arc<Program>) -> Result<Step<Finished>, HandlerError> {
@@ -195,6 +206,11 @@ impl Runner {
             if let (Ending::Refused { is_cut_off: true, .. }, Some(next)) = (&done.ending, attempt.tier.next()) {
                 attempt.tier = next;
                 continue;
+            }
+            // A script cannot tell in advance what it will return. It has changed nothing yet, so it can run again.
+            if done.reply_bytes > program.allowance {
+                let refusal = replies::refusal(&self.store, done.reply_bytes);
+                return Ok(Step::Done(Finished::instead(program.answer_all(refusal), Copied::default())));
             }
             let Step::Done((commit, copied)) = self.commit(program, mode, &done).await else {
                 return Ok(Step::Elsewhere);
@@ -232,10 +248,14 @@ impl Runner {
             Tier::Background => Priority::Normal,
             Tier::Longest => Priority::Apart,
         };
+        let permit = self.pool.permit(if attempt.tier == Tier::Longest { Stage::LongScripts } else { Stage::Scripts });
+        permit.reserve(MEMORY_COPIES * attempt.limits().memory_bytes).await;
         let runner = Arc::clone(self);
         let program = Arc::clone(program);
         let attempt = attempt.clone();
         let run = move || {
+            // The thread continues even if the call ends.
+            let _permit = permit;
             let mut running = Running::new(&program, &attempt, &runner);
             running.advance(program.steps.len());
             running.finish()
@@ -331,7 +351,8 @@ fn store(
 /// # Errors
 /// The answer, if it is not.
 pub(crate) async fn check(text: Bytes) -> Result<(), Reply> {
-    let check = move || lua::check(header::parse(&text)?.script, Tier::Background.limits());
+    let limits = Limits { memory_bytes: MEMORY_BYTES_MAX, ..Tier::Background.limits() };
+    let check = move || lua::check(header::parse(&text)?.script, limits);
     background::run(Priority::Normal, check).await.unwrap_or_else(|| Err(Reply::error(FAILED)))
 }
 

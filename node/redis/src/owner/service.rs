@@ -13,10 +13,10 @@ use swimring_values::store::pool::Permit;
 use swimring_values::store::{Caller, Copied, Mode, Replica, Step, Store};
 
 use self::prepared::{Prepared, PreparedCommands};
-use super::Resources;
 use super::receipts::RecalledReplies;
 use super::scripts::{Program, Runner};
 use super::signals::{held, is_pop};
+use super::{Resources, replies};
 use crate::commands::refusal::{Answer, OwnerRefusal};
 use crate::commands::reply_size::Expected;
 use crate::commands::run::{Database, is_internal};
@@ -32,7 +32,6 @@ use crate::wire::{
 mod admission;
 mod fairness;
 mod prepared;
-mod replies;
 
 /// Like [`ANSWER_BYTES_MAX`], for the bytes of values that a batch reads and writes.
 const WORK_BYTES_MAX: usize = 16 << 20;
@@ -51,14 +50,14 @@ pub(crate) fn service(store: Store, resources: &Resources) -> Entry {
         let runner = Arc::clone(&runner);
         async move {
             let mut received = ReceivedBatch::decode(&request.body)?;
-            let permit = replies::reserve(&runner.pool, &mut received.senders).await;
+            let permit = replies::reserve(&runner.pool, request.body.len(), &mut received.senders).await;
             let ReceivedBatch { batch, unix_ms, senders, .. } = &received;
             let unix_ms = unix_ms.or_else(|| unix_ms_of(&store)).ok_or("the node has ended")?;
             if batch.commands.is_empty() || batch.commands.iter().any(|command| command.len() < 2) {
                 return Err("there is no key".into());
             }
             let step = if !senders.are_several() && Program::is_needed_for(batch) {
-                Box::pin(run_programs(&store, &runner, &request, &received, unix_ms)).await?
+                Box::pin(run_programs(&store, &runner, &request, &received, unix_ms, permit)).await?
             } else {
                 run_batch(&store, &runner, &request, batch, unix_ms, senders, permit).await?
             };
@@ -79,13 +78,14 @@ async fn run_programs(
     request: &Request,
     received: &ReceivedBatch<'_>,
     unix_ms: i64,
+    permit: Option<Permit>,
 ) -> Result<Step<Bytes>, HandlerError> {
     let calls = store.calls().ok_or("the node has ended")?;
     let Some(programs) = Program::all_of(received, unix_ms, request, &calls, &runner.scripts) else {
         return Ok(Step::Done(encode(&BatchReplies::Some(Vec::new()))));
     };
     match <[Program; 1]>::try_from(programs) {
-        Ok([only]) => runner.run(only).await,
+        Ok([only]) => runner.run(only, permit).await,
         Err(several) => runner.run_several(&several).await.map(Step::Done),
     }
 }
@@ -171,7 +171,7 @@ async fn run_batch(
     let timing = Timing { received: request.received, ran: calls.clock.now() };
     let only_reads = || batch.commands.iter().all(|command| find(command[0].0).is_some_and(|spec| spec.is_read));
     copied.wait_or_refuse(only_reads).await?;
-    let answers = replies::with_permit(timing.explain(store, &calls, answers, refusals), permit);
+    let answers = Permit::attach(permit, timing.explain(store, &calls, answers, refusals));
     Ok(Step::Done(if sends_parcels { parcels.wrap(&calls, answers) } else { answers }))
 }
 
@@ -286,9 +286,9 @@ fn run_all(
             let together = &commands[at..at + of_client.take_while(|other| other.key_hash == key_hash).count()];
             database.place = key_hash;
             let expected = match senders.allowance {
-                Some(_) => replies::expect(database, together),
+                Some(_) => prepared::expect(database, together),
                 // An earlier release would ask again without reserving anything.
-                None if is_shared => Expected { reply_bytes: 0, ..replies::expect(database, together) },
+                None if is_shared => Expected { reply_bytes: 0, ..prepared::expect(database, together) },
                 None => Expected::default(),
             };
             let has_room = count < COMMANDS_MAX

@@ -148,10 +148,11 @@ impl Permit {
         tokio::time::timeout(wait_max, self.reserve(bytes)).await.is_ok()
     }
 
-    /// Lets a body keep the permit for its length until it is dropped.
-    pub fn attach_to(self, body: Bytes) -> Bytes {
-        self.set(body.len());
-        Bytes::from_owner(PermittedBody { body, _permit: self })
+    /// Lets a body keep its permit, if it has one, for its length until it is dropped.
+    pub fn attach(permit: Option<Self>, body: Bytes) -> Bytes {
+        let Some(permit) = permit else { return body };
+        permit.set(body.len());
+        Bytes::from_owner(PermittedBody { body, _permit: permit })
     }
 
     /// Waits until a client that does nothing meanwhile has to give up this memory.

@@ -170,8 +170,7 @@ impl<'a> OwnerBatch<'a> {
         mut batch: Batch<'b>,
         allowance: Option<usize>,
     ) -> Result<BatchAnswers, Failure> {
-        // A script cannot tell in advance what it will return.
-        let allowance = allowance.filter(|_| redis.has_patches() && !self.is_program);
+        let allowance = allowance.filter(|_| redis.has_patches());
         let senders = Senders { tickets: self.tickets(), is_early: self.is_early(), allowance, ..Senders::default() };
         let tag = Bytes::copy_from_slice(self.routing_key(batch.database, 0));
         let further_programs = self.further_programs(batch.database);

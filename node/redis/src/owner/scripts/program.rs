@@ -28,6 +28,8 @@ pub(crate) struct Program {
     pub(super) ticket: Option<Ticket>,
     /// Whether it must not run if it turns out to be a [signal](crate::owner::signals).
     pub(super) is_early: bool,
+    /// The client's node has memory for so many bytes of replies.
+    pub(super) allowance: usize,
     pub(super) steps: Vec<ProgramStep>,
 }
 
@@ -108,7 +110,9 @@ impl Program {
             }));
         }
         let watched = batch.watched.iter().map(|(key, version)| (share(key), *version)).collect();
-        Some(Self { database: batch.database, unix_ms, request, watched, ticket, is_early: senders.is_early, steps })
+        let allowance = senders.allowance.unwrap_or(usize::MAX);
+        let is_early = senders.is_early;
+        Some(Self { database: batch.database, unix_ms, request, watched, ticket, is_early, allowance, steps })
     }
 
     /// The same answer for each step.

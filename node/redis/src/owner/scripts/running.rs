@@ -27,10 +27,20 @@ use crate::wire::replies::Refusals;
 #[derive(Clone)]
 pub(super) struct Attempt {
     pub(super) tier: Tier,
+    /// Under a small budget, a script has less memory than its tier allows.
+    pub(super) memory_bytes_max: usize,
     /// Where `math.random` begins.
     pub(super) seed: u64,
     /// The steps that do not run, by position, with their errors. So a script that the node refuses changes nothing.
     pub(super) refused: OrderedMap<usize, Reply>,
+}
+
+impl Attempt {
+    /// For each script.
+    pub(super) fn limits(&self) -> Limits {
+        let limits = self.tier.limits();
+        Limits { memory_bytes: limits.memory_bytes.min(self.memory_bytes_max), ..limits }
+    }
 }
 
 pub(super) struct RunResult {
@@ -38,6 +48,8 @@ pub(super) struct RunResult {
     pub(super) transaction: Transaction,
     pub(super) ending: Ending,
     pub(super) has_pushed: bool,
+    /// The memory that its replies will take at the client's node.
+    pub(super) reply_bytes: usize,
 }
 
 pub(super) enum Ending {
@@ -71,6 +83,7 @@ pub(super) struct Running<'a> {
     /// The position of the running step.
     step: usize,
     answer: Vec<u8>,
+    reply_bytes: usize,
     refused_steps: Refusals,
     refusal: Option<Ending>,
     /// Changes with `SELECT`.
@@ -89,9 +102,8 @@ pub(super) struct Running<'a> {
 impl<'a> Running<'a> {
     pub(super) fn new(program: &'a Program, attempt: &'a Attempt, runner: &'a Runner) -> Self {
         let Runner { store, channels, consumers, .. } = runner;
-        let limits = attempt.tier.limits();
-        let memory_bytes =
-            limits.memory_bytes.saturating_mul(program.steps.len()).min(Tier::Longest.limits().memory_bytes);
+        let limits = attempt.limits();
+        let memory_bytes = limits.memory_bytes.saturating_mul(program.steps.len()).min(attempt.memory_bytes_max);
         let of_all_steps = Limits { memory_bytes, ..limits };
         let mut answer = Vec::new();
         codec::encode(&Some(program.steps.len()), &mut answer);
@@ -105,6 +117,7 @@ impl<'a> Running<'a> {
             workspace: Workspace::new(store, store.now().unwrap_or_default(), program.request.hash, of_all_steps),
             step: 0,
             answer,
+            reply_bytes: 0,
             refused_steps: Refusals::new(),
             refusal: None,
             database: program.database,
@@ -131,7 +144,9 @@ impl<'a> Running<'a> {
 
     pub(super) fn finish(self) -> RunResult {
         match self.refusal {
-            Some(ending) => RunResult { transaction: self.workspace.into_reads(), ending, has_pushed: false },
+            Some(ending) => {
+                RunResult { transaction: self.workspace.into_reads(), ending, has_pushed: false, reply_bytes: 0 }
+            }
             None => RunResult {
                 transaction: self.workspace.into_changes(),
                 ending: Ending::Answer(Completion {
@@ -140,6 +155,7 @@ impl<'a> Running<'a> {
                     messages: self.messages,
                 }),
                 has_pushed: self.has_pushed,
+                reply_bytes: self.reply_bytes,
             },
         }
     }
@@ -162,6 +178,7 @@ impl<'a> Running<'a> {
         if self.was_refused && matches!(reply, Reply::Error(_)) {
             return Err(refused(reply, false));
         }
+        self.reply_bytes += reply.memory();
         codec::encode(&Some(reply), &mut self.answer);
         // 0.1.4 cannot fetch an answer that is longer than a call.
         let counted_bytes = self.answer.len() - if self.store.has_queues() { answer_bytes } else { 0 };

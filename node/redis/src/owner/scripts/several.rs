@@ -26,7 +26,7 @@ impl Runner {
             for program in few {
                 let first_step = steps_so_far;
                 steps_so_far += program.steps.len();
-                let has_room = answer.len() < ANSWER_BYTES_MAX;
+                let has_room = answer.len() < ANSWER_BYTES_MAX.min(program.allowance);
                 let finished = if has_room { self.run_without_waiting(program).await } else { None };
                 let Some(finished) = finished else {
                     leave_out(program, &mut answer);
@@ -55,7 +55,7 @@ impl Runner {
         }
         let _turn = self.turns.take_if_free(program.request.hash)?;
         let done = self.run_quick(program, &attempt).await;
-        if matches!(done.ending, Ending::Refused { .. }) {
+        if matches!(done.ending, Ending::Refused { .. }) || done.reply_bytes > program.allowance {
             return None;
         }
         let (commit, copied) = self.try_commit(program, Mode::Normal, &done).ok()?;

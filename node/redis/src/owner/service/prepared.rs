@@ -1,11 +1,13 @@
-//! The work on a command that needs no store, and so is done before the store's lock is taken.
+//! A command at its owner before it runs. What needs no store is done before the store's lock is taken.
 
 use smallvec::SmallVec;
 use swimring_ring::KeyHash;
 use swimring_values::replica::stored::entries::KeyValue;
-use swimring_values::store;
+use swimring_values::store::{self, Caller};
 
 use super::Few;
+use crate::commands::reply_size::{self, Expected};
+use crate::commands::run::Database;
 use crate::commands::strings::content_of;
 use crate::commands::table::find;
 
@@ -39,4 +41,15 @@ impl<'a> Prepared<'a> {
     pub(super) fn is_read(&self) -> bool {
         find(self.name()).is_some_and(|spec| spec.is_read)
     }
+}
+
+/// All replies of one step, and its longest value.
+pub(super) fn expect(database: &mut Database<'_, Caller>, step: &[Prepared<'_>]) -> Expected {
+    let mut all = Expected::default();
+    for command in step {
+        let Expected { reply_bytes, value_bytes } = reply_size::expect(database, &command.arguments);
+        all.reply_bytes += reply_bytes;
+        all.value_bytes = all.value_bytes.max(value_bytes);
+    }
+    all
 }

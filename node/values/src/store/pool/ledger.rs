@@ -15,10 +15,20 @@ pub enum Stage {
     Running,
     /// Replies, from before the client's node asks for them until the client has them.
     Replies,
-    /// Replies at the owner, until the client's node has them.
+    /// Long commands at the owner, and their replies until the client's node has them.
     Serving,
+    /// Scripts while they compute. They wait for nothing meanwhile.
+    Scripts,
+    /// The same for those that may take seconds, so that shorter ones do not wait for them.
+    LongScripts,
     /// The messages for subscribers, which never wait.
     Messages,
+}
+
+impl Stage {
+    /// Those at which a request may wait, in their order.
+    const WAITING: [Self; 6] =
+        [Self::Commands, Self::Running, Self::Replies, Self::Serving, Self::Scripts, Self::LongScripts];
 }
 
 /// Within a stage, a lower number is older.
@@ -113,8 +123,7 @@ impl Ledger {
 
     fn grant(&mut self) -> Option<Account> {
         // Later stages first, because they free the earlier ones.
-        let stages = [Stage::Serving, Stage::Replies, Stage::Running, Stage::Commands].into_iter();
-        let mut next = stages.filter_map(|stage| self.first_waiting(stage));
+        let mut next = Stage::WAITING.into_iter().rev().filter_map(|stage| self.first_waiting(stage));
         let (account, bytes) = next.find(|(account, bytes)| self.is_oldest(*account) || self.fits(*account, *bytes))?;
         self.wanted.remove(&account);
         self.set(account, bytes);
@@ -152,7 +161,7 @@ mod tests {
 
     const CAPACITY: usize = 100;
     const REQUEST_BYTES_MAX: usize = 150;
-    const STAGES: [Stage; 4] = [Stage::Commands, Stage::Running, Stage::Replies, Stage::Serving];
+    const STAGES: [Stage; 6] = Stage::WAITING;
 
     fn decisions(ledger: &mut Ledger) -> Vec<Account> {
         std::iter::from_fn(|| ledger.poll_decision()).collect()
