@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use swimring_runtime::lock::Lock;
+use tokio::time::{Instant, sleep, timeout};
 
 pub use self::ledger::Stage;
 use self::ledger::{Account, Ledger};
@@ -22,6 +23,13 @@ const DEFAULT_CAPACITY: usize = 512 << 20;
 const REQUEST_BYTES_MIN: usize = 36 << 20;
 /// A client that neither sends nor reads for so long is dropped if others need its memory.
 const STOPPED_AFTER: Duration = Duration::from_secs(2);
+/// The allocator returns memory to the system a second after it became free.
+const RETURNED_WITHIN: Duration = Duration::from_millis(1_200);
+const RESIDENT_CHECKED_EVERY: Duration = Duration::from_millis(20);
+/// Smaller requests do not wait for that. They mostly reuse what others have freed, and are too frequent.
+const PAUSED_FROM_BYTES: usize = 1 << 20;
+/// Room for what arrives without a permit, such as replicas.
+const UNPERMITTED_BYTES: usize = 32 << 20;
 
 /// Shorter commands and request bodies need no permit.
 pub const SHORT_INPUT_BYTES: usize = 16 << 10;
@@ -44,6 +52,8 @@ struct Shared {
     state: Lock<State>,
     /// What the store leaves of its budget.
     spare_bytes: AtomicUsize,
+    /// What the resident memory of the process leaves of it.
+    free_bytes: AtomicUsize,
 }
 
 #[derive(Debug)]
@@ -55,7 +65,8 @@ struct State {
 impl Default for Pool {
     fn default() -> Self {
         let state = State { ledger: Ledger::new(DEFAULT_CAPACITY), wakers: BTreeMap::new() };
-        Self(Arc::new(Shared { state: Lock::new(state), spare_bytes: AtomicUsize::new(usize::MAX) }))
+        let [spare_bytes, free_bytes] = [usize::MAX; 2].map(AtomicUsize::new);
+        Self(Arc::new(Shared { state: Lock::new(state), spare_bytes, free_bytes }))
     }
 }
 
@@ -84,6 +95,19 @@ impl Pool {
 
     pub(super) fn note_spare(&self, bytes: usize) {
         self.0.spare_bytes.store(bytes, Relaxed);
+    }
+
+    pub(super) fn note_free(&self, bytes: usize) {
+        self.0.free_bytes.store(bytes, Relaxed);
+    }
+
+    /// Pauses while the process is so large that so many more bytes would exceed its budget.
+    async fn let_memory_return(&self, bytes: usize) {
+        let needed = bytes + self.capacity().min(UNPERMITTED_BYTES);
+        let until = Instant::now() + RETURNED_WITHIN;
+        while needed > self.0.free_bytes.load(Relaxed) && Instant::now() < until {
+            sleep(RESIDENT_CHECKED_EVERY).await;
+        }
     }
 
     fn change<T>(&self, change: impl FnOnce(&mut Ledger) -> T) -> T {
@@ -143,9 +167,15 @@ impl Permit {
             .await;
     }
 
-    /// Like [`reserve`](Self::reserve). Returns false if that takes too long.
+    /// Like [`reserve`](Self::reserve), for memory that is sure to be allocated. Returns false if other requests keep it waiting
+    /// for too long.
     pub async fn reserve_within(&self, bytes: usize, wait_max: Duration) -> bool {
-        tokio::time::timeout(wait_max, self.reserve(bytes)).await.is_ok()
+        let more = bytes.saturating_sub(self.bytes());
+        let is_granted = timeout(wait_max, self.reserve(bytes)).await.is_ok();
+        if is_granted && more >= PAUSED_FROM_BYTES {
+            self.pool.let_memory_return(more).await;
+        }
+        is_granted
     }
 
     /// Lets a body keep its permit, if it has one, for its length until it is dropped.
@@ -157,7 +187,7 @@ impl Permit {
 
     /// Waits until a client that does nothing meanwhile has to give up this memory.
     pub async fn displaced(&self) {
-        tokio::time::sleep(STOPPED_AFTER).await;
+        sleep(STOPPED_AFTER).await;
         self.wait(Ledger::note_stalled, Ledger::is_displaced).await;
     }
 
@@ -231,5 +261,31 @@ impl Drop for Waiting<'_> {
         }
         permit.pool.change(|ledger| ledger.withdraw(account));
         permit.close_if_empty();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_process_near_its_budget_delays_long_requests_briefly_and_refuses_none() {
+        let pool = Pool::default();
+        let pause_of = async |bytes| {
+            let began = Instant::now();
+            assert!(pool.permit(Stage::Running).reserve_within(bytes, Duration::from_millis(1)).await);
+            began.elapsed()
+        };
+        assert_eq!(pause_of(8 << 20).await, Duration::ZERO);
+        pool.note_free(1 << 20);
+        assert_eq!(pause_of(100_000).await, Duration::ZERO);
+        assert_eq!(pause_of(8 << 20).await, RETURNED_WITHIN);
+
+        let memory_returns = async {
+            sleep(RETURNED_WITHIN / 4).await;
+            pool.note_free(100 << 20);
+        };
+        let (pause, ()) = tokio::join!(pause_of(8 << 20), memory_returns);
+        assert!(pause < RETURNED_WITHIN / 2);
     }
 }
