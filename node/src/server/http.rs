@@ -1,10 +1,9 @@
 //! The key-value service over HTTP. Clients can ask any node; the owner of the key handles the call.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use axum::body::{Body, HttpBody};
+use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
@@ -17,12 +16,18 @@ use swimring_forwarder::{Outcome, Unsent, Why};
 use swimring_membership::NodeId;
 use swimring_runtime::calls::CallResponse;
 use swimring_runtime::telemetry::metrics;
-use swimring_values::kv::{FULL, MAY_BE_MISSING};
+use swimring_values::kv::{FULL, MAY_BE_MISSING, get_within, needed_bytes};
 use swimring_values::store::Store;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use swimring_values::store::pool::{
+    Permit, Pool, RUNNING_COPIES, SHORT_INPUT_BYTES, SHORT_REPLY_BYTES, Stage, WAIT_MAX,
+};
+use tokio::time::Instant;
 
+use self::bodies::{NotReceived, is_far_too_long};
 use super::kv::{ABSENT, Command, MISROUTED, MOVED, SERVICE};
 use crate::{CallRequest, Swimring};
+
+mod bodies;
 
 /// Most bytes of a value.
 pub const VALUE_BYTES_MAX: usize = 16 * 1_024 * 1_024 - 1_024;
@@ -30,27 +35,73 @@ pub const VALUE_BYTES_MAX: usize = 16 * 1_024 * 1_024 - 1_024;
 /// Where the value begins in the response to a get: after the first byte and the number of writes.
 const VALUE_AT: usize = 5;
 
-/// Most bytes of request bodies and of values in responses that are in memory at the same time.
-const BODIES_BYTES_MAX: usize = 256 * 1_024 * 1_024;
 /// The methods that `/kv/KEY` accepts.
 const METHODS: &str = "GET, HEAD, PUT, DELETE";
-/// Timeout for receiving a request body.
-const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 /// Timeout for reading and discarding the body of a refused request.
 const SKIP_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Clone)]
 struct Http {
     node: Swimring,
-    /// A permit for each byte of [`BODIES_BYTES_MAX`].
-    room: Arc<Semaphore>,
+    /// For a node without a store.
+    own_pool: Pool,
 }
 
-/// A request body, with the permits for its bytes.
-#[derive(Default)]
-struct Received {
-    bytes: Vec<u8>,
-    permit: Option<OwnedSemaphorePermit>,
+impl Http {
+    fn permit(&self, stage: Stage) -> Permit {
+        match self.node.values.store() {
+            Some(store) => store.client_memory().pool.permit(stage),
+            None => self.own_pool.permit(stage),
+        }
+    }
+
+    /// `None`: the memory for the copies of a long value did not come in time.
+    async fn write(&self, target: &Target, command: &Command, value: Vec<u8>) -> Option<CallResponse> {
+        let running = self.permit(Stage::Running);
+        if value.len() > SHORT_INPUT_BYTES && !running.reserve_within(RUNNING_COPIES * value.len(), WAIT_MAX).await {
+            return None;
+        }
+        let body = command.encode(&value);
+        drop(value);
+        Some(self.node.call(target.call(body)).await)
+    }
+
+    /// The owner names the length of a long value, and sends it once `permit` has its memory. `None`: that did not come in time.
+    async fn read(&self, target: &Target, permit: &Permit) -> Option<CallResponse> {
+        let give_up = Instant::now() + WAIT_MAX;
+        let mut allowance = SHORT_REPLY_BYTES;
+        loop {
+            let response = self.node.call(target.call(get_within(allowance)).idempotent()).await;
+            let Outcome::Ok(body) = &response.outcome else { return Some(response) };
+            let Some(needed) = needed_bytes(body) else { return Some(response) };
+            allowance = allowance.max(needed);
+            let wait_max = give_up.checked_duration_since(Instant::now())?;
+            if !permit.reserve_within(allowance, wait_max).await {
+                return None;
+            }
+        }
+    }
+}
+
+/// What all calls for one request have in common.
+struct Target {
+    key: Bytes,
+    trace: Option<Bytes>,
+}
+
+impl Target {
+    fn new(key: Vec<u8>, headers: &HeaderMap) -> Self {
+        let trace = headers.get("traceparent").filter(|trace| trace.len() <= CONTEXT_BYTES_MAX);
+        Self { key: key.into(), trace: trace.map(|trace| Bytes::copy_from_slice(trace.as_bytes())) }
+    }
+
+    fn call(&self, body: Bytes) -> CallRequest {
+        let call = CallRequest::new(SERVICE, self.key.clone(), body);
+        match &self.trace {
+            Some(trace) => call.context(trace.clone()),
+            None => call,
+        }
+    }
 }
 
 /// Serves `PUT`, `GET`, `HEAD` and `DELETE` of `/kv/KEY`, with a percent-encoded key.
@@ -58,7 +109,7 @@ pub fn router(node: Swimring) -> Router {
     Router::new()
         .route("/kv/{*key}", any(serve))
         .route("/kv/", any(serve))
-        .with_state(Http { node, room: Arc::new(Semaphore::new(BODIES_BYTES_MAX)) })
+        .with_state(Http { node, own_pool: Pool::default() })
 }
 
 async fn serve(State(service): State<Http>, request: Request) -> Response {
@@ -74,17 +125,18 @@ async fn serve(State(service): State<Http>, request: Request) -> Response {
         Ok(command) => command,
         Err(refusal) => return refuse(owner, *refusal, &parts.headers, body).await,
     };
-    // The body of a get or a delete is not read. `_permit` is held until the response exists.
+    let commands = service.permit(Stage::Commands);
+    // The body of a get or a delete is not read.
     let received = match command {
-        Command::Put { .. } => tokio::time::timeout(BODY_TIMEOUT, receive(&service.room, &mut body)).await,
-        _ => Ok(Ok(Received::default())),
+        Command::Put { .. } => bodies::receive(&mut body, &commands).await,
+        _ => Ok(Vec::new()),
     };
-    let Received { bytes: body, permit: _permit } = match received {
-        Ok(Ok(received)) => received,
-        Ok(Err(refusal)) => return refuse(owner, *refusal, &parts.headers, body).await,
-        Err(_) => {
-            metrics::http_refused("body_too_slow");
-            return refusal_response(owner, (StatusCode::REQUEST_TIMEOUT, "the body took too long\n").into_response());
+    let value = match received {
+        Ok(value) => value,
+        Err(problem @ NotReceived::TooSlow) => return refusal_response(owner, not_received(problem)),
+        Err(problem) => {
+            drop(commands);
+            return refuse(owner, not_received(problem), &parts.headers, body).await;
         }
     };
     if service.node.values.store().is_some_and(Store::is_awaiting_nodes) {
@@ -94,16 +146,14 @@ async fn serve(State(service): State<Http>, request: Request) -> Response {
             (StatusCode::SERVICE_UNAVAILABLE, [(header::RETRY_AFTER, "1")], text).into_response(),
         );
     }
-    let mut call = CallRequest::new(SERVICE, key, command.encode(&body));
-    drop(body);
-    if command == Command::Get {
-        call = call.idempotent();
-    }
-    if let Some(trace) = parts.headers.get("traceparent").filter(|trace| trace.len() <= CONTEXT_BYTES_MAX) {
-        call = call.context(Bytes::copy_from_slice(trace.as_bytes()));
-    }
-    let result = service.node.call(call).await;
-    let mut response = respond(&command, &result, &service.room);
+    let target = Target::new(key, &parts.headers);
+    let replies = service.permit(Stage::Replies);
+    let result = match command {
+        Command::Get => service.read(&target, &replies).await,
+        _ => service.write(&target, &command, value).await,
+    };
+    let Some(result) = result else { return refusal_response(owner, busy()) };
+    let mut response = respond(&command, &result, replies);
     let owner = result.owner.and_then(|id| name_of(&service.node, id));
     set_headers(owner, &result, response.headers_mut());
     response
@@ -170,42 +220,19 @@ fn no_query() -> Response {
     (StatusCode::BAD_REQUEST, text).into_response()
 }
 
-/// Reads a body, and takes permits for each part as it arrives.
-async fn receive(room: &Arc<Semaphore>, body: &mut Body) -> Result<Received, Box<Response>> {
-    let too_long = || {
-        metrics::http_refused("body_too_long");
-        let text = format!("a value has at most {VALUE_BYTES_MAX} bytes\n");
-        Box::new((StatusCode::PAYLOAD_TOO_LARGE, text).into_response())
+fn not_received(problem: NotReceived) -> Response {
+    let (reason, status, text) = match problem {
+        NotReceived::NoMemory => return busy(),
+        NotReceived::TooLong => {
+            ("body_too_long", StatusCode::PAYLOAD_TOO_LARGE, format!("a value has at most {VALUE_BYTES_MAX} bytes\n"))
+        }
+        NotReceived::TooSlow => ("body_too_slow", StatusCode::REQUEST_TIMEOUT, "the body took too long\n".into()),
+        NotReceived::CutOff(cause) => {
+            ("body_cut_off", StatusCode::BAD_REQUEST, format!("the body ended early: {cause}\n"))
+        }
     };
-    if is_far_too_long(body) {
-        return Err(too_long());
-    }
-    let mut bytes = Vec::new();
-    let mut held = None::<OwnedSemaphorePermit>;
-    while let Some(frame) = body.frame().await {
-        let frame = frame.map_err(|problem| {
-            metrics::http_refused("body_cut_off");
-            (StatusCode::BAD_REQUEST, format!("the body ended early: {problem}\n")).into_response()
-        })?;
-        let Ok(data) = frame.into_data() else { continue };
-        if bytes.len() + data.len() > VALUE_BYTES_MAX {
-            return Err(too_long());
-        }
-        let Ok(more) = Arc::clone(room).try_acquire_many_owned(data.len() as u32) else {
-            return Err(Box::new(busy()));
-        };
-        match &mut held {
-            Some(held) => held.merge(more),
-            None => held = Some(more),
-        }
-        bytes.extend_from_slice(&data);
-    }
-    Ok(Received { bytes, permit: held })
-}
-
-/// Whether the announced length is so far above the limit that the body is not worth reading.
-fn is_far_too_long(body: &Body) -> bool {
-    HttpBody::size_hint(body).lower() > 2 * VALUE_BYTES_MAX as u64
+    metrics::http_refused(reason);
+    (status, text).into_response()
 }
 
 /// Reads and discards the rest of a body, within limits: many clients read no response before they have sent
@@ -228,23 +255,13 @@ fn busy() -> Response {
     (StatusCode::TOO_MANY_REQUESTS, [("retry-after", "1")], text).into_response()
 }
 
-/// A value in a response. Holds its permits until the value was sent, or the client has gone.
-struct HeldValue {
-    value: Bytes,
-    _permit: OwnedSemaphorePermit,
-}
-
-impl AsRef<[u8]> for HeldValue {
-    fn as_ref(&self) -> &[u8] {
-        &self.value
+fn send(value: Bytes, permit: Permit) -> Response {
+    if value.len() <= SHORT_REPLY_BYTES {
+        return (StatusCode::OK, value).into_response();
     }
-}
-
-fn send(room: &Arc<Semaphore>, value: Bytes) -> Response {
-    match Arc::clone(room).try_acquire_many_owned(value.len() as u32) {
-        Ok(permit) => (StatusCode::OK, Bytes::from_owner(HeldValue { value, _permit: permit })).into_response(),
-        Err(_) => busy(),
-    }
+    let length = [(header::CONTENT_LENGTH, value.len())];
+    let kind = [(header::CONTENT_TYPE, "application/octet-stream")];
+    (StatusCode::OK, kind, length, bodies::send(value, permit)).into_response()
 }
 
 fn key_of(uri: &Uri) -> Option<Vec<u8>> {
@@ -269,14 +286,14 @@ fn ttl_of(headers: &HeaderMap) -> Result<Option<u64>, &'static str> {
     seconds.map(Some).ok_or("x-ttl-s is a number of seconds, at least 1\n")
 }
 
-fn respond(command: &Command, result: &CallResponse, room: &Arc<Semaphore>) -> Response {
+fn respond(command: &Command, result: &CallResponse, permit: Permit) -> Response {
     match &result.outcome {
         Outcome::Ok(body) => {
             let found = body.first().is_some_and(|first| first & !(MISROUTED | MOVED) != ABSENT);
             if !found {
                 StatusCode::NOT_FOUND.into_response()
             } else if *command == Command::Get {
-                send(room, body.slice(VALUE_AT.min(body.len())..))
+                send(body.slice(VALUE_AT.min(body.len())..), permit)
             } else {
                 StatusCode::NO_CONTENT.into_response()
             }

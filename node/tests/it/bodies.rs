@@ -9,9 +9,9 @@ use swimring::server::http::VALUE_BYTES_MAX;
 use swimring::{Builder, CallRequest, Limits, Outcome, Request, Why, handler};
 
 use crate::firewall::{BlockedAddresses, firewalled_sockets};
+use crate::harness::Testbed;
 use crate::harness::http::Wire;
 use crate::harness::pair::{Pair, id_of};
-use crate::harness::{TIMEOUT, Testbed, eventually};
 
 #[test]
 fn large_bodies_reach_the_owner_and_return() {
@@ -103,14 +103,29 @@ fn small_calls_are_answered_while_large_bodies_fill_a_slow_link() {
 #[test]
 fn clients_that_do_not_read_their_responses_can_hold_only_a_limited_amount_of_memory() {
     let testbed = Testbed::new();
-    let [a] = testbed.cluster(&[]);
+    // One value of the largest size takes its whole pool.
+    let [a] = testbed.cluster(&["--memory", "200MiB"]);
     assert_eq!(a.put("k", &"v".repeat(VALUE_BYTES_MAX)), 204);
-    let mut clients = [(); 20].map(|()| Wire::new(a.http_stream()));
-    for client in &mut clients {
-        client.send("GET /kv/k HTTP/1.1\r\nhost: h\r\n\r\n");
-    }
-    // Sixteen values of the largest size use up the limit. The other four requests are refused.
-    a.wait_for_metric("swimring_http_refused_total", &[("reason", "busy")], 4);
-    drop(clients);
-    eventually("memory is available again", TIMEOUT, || a.get("k").filter(|value| value.len() == VALUE_BYTES_MAX));
+    let mut stalled = Wire::new(a.http_stream());
+    stalled.send("GET /kv/k HTTP/1.1\r\nhost: h\r\n\r\n");
+    let head = stalled.head().expect("the response begins");
+    assert_eq!(head.header("content-length"), Some(&*VALUE_BYTES_MAX.to_string()));
+
+    assert_eq!(a.get("k").map(|value| value.len()), Some(VALUE_BYTES_MAX));
+    assert!(stalled.rest().len() < VALUE_BYTES_MAX, "it was dropped for the other client");
+}
+
+#[test]
+fn http_clients_whose_values_exceed_the_budget_together_take_turns() {
+    let testbed = Testbed::new();
+    let nodes: [_; 2] = testbed.cluster(&["--memory", "128MiB"]);
+    let value = "v".repeat(2 << 20);
+    std::thread::scope(|scope| {
+        for node in nodes.iter().cycle().take(12) {
+            scope.spawn(|| {
+                assert_eq!(node.put("page", &value), 204);
+                assert!(node.get("page").as_ref() == Some(&value));
+            });
+        }
+    });
 }

@@ -12,6 +12,7 @@ use sync_wrapper::SyncFuture;
 
 use crate::replica::WriteOptions;
 use crate::replica::stored::entries::Entry;
+use crate::store::pool::{OWNER_WAIT_MAX, Permit, SHORT_REPLY_BYTES, Stage};
 pub use crate::store::{BYTES_MAX, ENTRIES_MAX, Store, StoredData};
 use crate::store::{Mode, Step, content, stored_key};
 
@@ -60,11 +61,32 @@ impl Command {
 pub const ABSENT: u8 = 0;
 /// First byte of a response: the command succeeded. For a get, the number of writes (4 bytes) and the value follow.
 pub const FOUND: u8 = 1;
+/// First byte of a response: the value exceeds the allowance of the get. Its length (4 bytes) follows.
+const NEEDS_MEMORY: u8 = 2;
+/// Follows a get, and precedes its allowance (4 bytes). Owners up to 0.1.6 ignore both.
+const ALLOWANCE: &[u8] = b"\0allowance";
 /// Added to the first byte if the view under which the command ran named another owner, so the call was misrouted.
 pub const MISROUTED: u8 = 0x80;
 /// Added to the first byte if the key moved to another node after the call was admitted, and its value is not kept there: by
 /// 0.1.0, and by a store that is not the first one of its node.
 pub const MOVED: u8 = 0x40;
+
+/// The body of a get whose caller has memory for a value of so many bytes.
+#[doc(hidden)]
+pub fn get_within(allowance: usize) -> Bytes {
+    Command::Get.encode(&[ALLOWANCE, &(allowance as u32).to_le_bytes()].concat())
+}
+
+/// The length of a value that has exceeded the allowance of its get.
+#[doc(hidden)]
+pub fn needed_bytes(response: &[u8]) -> Option<usize> {
+    number_after(&[NEEDS_MEMORY], response)
+}
+
+fn number_after(prefix: &[u8], bytes: &[u8]) -> Option<usize> {
+    let number = bytes.strip_prefix(prefix)?.try_into().ok()?;
+    Some(u32::from_le_bytes(number) as usize)
+}
 
 /// Some keys whose values a node owns.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -103,6 +125,8 @@ impl Store {
         let Some((command, value)) = Command::decode(&request.body) else {
             return Err("the body is not a command".into());
         };
+        let allowance = number_after(ALLOWANCE, &value).filter(|_| command == Command::Get);
+        let (permit, allowance) = self.reserve_for_value(allowance).await;
         let key_hash = request.hash;
         let key = stored_key(SERVICE, &request.key);
         // Copied before the lock is taken: a value may be long.
@@ -130,6 +154,9 @@ impl Store {
                 Err(HandlerError::Failed(Bytes::from_static(MAY_BE_MISSING)))
             }
             (Command::Get, _) => Ok(match replica.get(now, key_hash, &key) {
+                Some(entry) if entry.whole_bytes() > allowance => {
+                    answer(NEEDS_MEMORY, &[&(entry.whole_bytes() as u32).to_le_bytes()])
+                }
                 Some(entry) => answer(FOUND | flag, &[&Entry::writes(entry).to_le_bytes(), entry.content().value()]),
                 None => answer(ABSENT | flag, &[]),
             }),
@@ -139,7 +166,7 @@ impl Store {
             Step::Done((result, copied)) => {
                 let answer = result?;
                 copied.wait_or_refuse(|| command == Command::Get).await?;
-                Ok(answer)
+                Ok(Permit::attach(permit, answer))
             }
             Step::Elsewhere => {
                 // The future of this function is `Sync`, as in 0.1.0.
@@ -148,6 +175,16 @@ impl Store {
                 Ok(answered.unwrap_or_else(|| answer(first | MOVED, &[])))
             }
         }
+    }
+
+    /// Waits for the memory of a long response. Returns how long its value may be.
+    async fn reserve_for_value(&self, allowance: Option<usize>) -> (Option<Permit>, usize) {
+        let Some(bytes) = allowance.filter(|bytes| *bytes > SHORT_REPLY_BYTES) else {
+            return (None, allowance.unwrap_or(usize::MAX));
+        };
+        let permit = self.client_memory().pool.permit(Stage::Serving);
+        let is_reserved = Box::pin(permit.reserve_within(bytes, OWNER_WAIT_MAX)).await;
+        if is_reserved { (Some(permit), bytes) } else { (None, SHORT_REPLY_BYTES) }
     }
 
     /// Some of the keys whose values this node owns, beginning with [`Keys::next`] of the last answer, or 0.
