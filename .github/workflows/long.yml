@@ -6,7 +6,7 @@ on:
     inputs:
       groups:
         type: string
-        default: '["processes", "simulation", "builds", "shipping"]'
+        default: '["processes", "budget", "simulation", "builds", "shipping"]'
 
 permissions:
   contents: read
@@ -20,6 +20,7 @@ jobs:
       fail-fast: false
       matrix:
         group: ${{ fromJSON(inputs.groups) }}
+    # It has version 2 of cgroups, which the group `budget` has to cover.
     runs-on: ubuntu-24.04
     timeout-minutes: 360
     steps:

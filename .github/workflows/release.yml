@@ -46,7 +46,7 @@ jobs:
     uses: ./.github/workflows/long.yml
     with:
       # The job `archive` takes the place of the group `shipping`.
-      groups: '["processes", "simulation", "builds"]'
+      groups: '["processes", "budget", "simulation", "builds"]'
 
   archive:
     needs: version

@@ -8,6 +8,7 @@ client with small commands must get each reply. A greedy client may be refused o
 """
 
 import contextlib
+import http.client
 import itertools
 import random
 import signal
@@ -20,7 +21,7 @@ from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 
 from harness.cgroups import LimitedCluster
-from harness.hosts import on_loopback
+from harness.hosts import LOOPBACK, on_loopback
 from harness.load import in_threads
 from harness.redis_client import Client, batches
 from harness.resp import Command, ErrorReply, encode_all
@@ -36,6 +37,7 @@ SESSION = "s" * 20_000
 LARGE_KEYS = [f"large:{number}" for number in range(4)]
 HASH_FIELDS = 50_000
 SCRIPT = "local parts = {} for i = 1, ARGV[1] do parts[i] = string.rep('x', 1000) .. i end return #parts"
+READ_BY_SCRIPT: Command = ["EVAL", "return redis.call('GET', KEYS[1])", 1, LARGE_KEYS[0]]
 
 
 class Crowd:
@@ -89,10 +91,35 @@ class Crowd:
     def run_scripts(self) -> None:
         self.together(self.random.randint(2, 10), [["EVAL", SCRIPT, 1, "script", self.random.randint(100, 15_000)]])
 
+    def read_by_scripts(self) -> None:
+        self.together(self.random.randint(5, 40), [READ_BY_SCRIPT])
+
+    def connect_over_http(self) -> http.client.HTTPConnection:
+        return http.client.HTTPConnection(LOOPBACK, self.cluster.port_of(self.random.choice(NAMES), "http"))
+
+    def use_http(self) -> None:
+        """Each client writes and reads a large value. Beside them, others never read their response."""
+        value = b"v" * self.random.randint(MB // 10, self.value_bytes_max)
+
+        def run(client: http.client.HTTPConnection) -> None:
+            with contextlib.closing(client):
+                for method, body in [("PUT", value), ("GET", None)]:
+                    client.request(method, "/kv/large", body)
+                    response = client.getresponse()
+                    response.read()
+                    self.outcomes[f"HTTP {response.status}"] += 1
+
+        with contextlib.ExitStack() as stalled:
+            for _ in range(self.random.randint(0, 12)):
+                stalled.enter_context(contextlib.closing(self.connect_over_http())).request("GET", "/kv/large")
+            clients = [self.connect_over_http() for _ in range(self.random.randint(5, 30))]
+            with ThreadPoolExecutor(len(clients)) as threads:
+                list(threads.map(run, clients))
+
     def stall_readers(self) -> None:
         with contextlib.ExitStack() as clients:
             for _ in range(self.random.randint(1, 12)):
-                commands = [["MGET", *self.random.sample(self.sessions, 400)], ["HGETALL", "hash"]]
+                commands = [["MGET", *self.random.sample(self.sessions, 400)], ["HGETALL", "hash"], READ_BY_SCRIPT]
                 clients.enter_context(self.connect()).socket.sendall(encode_all([self.random.choice(commands)]))
             time.sleep(self.random.uniform(1, 5))
 
@@ -144,6 +171,8 @@ class Crowd:
             self.read_large_values,
             self.read_in_pipelines,
             self.run_scripts,
+            self.read_by_scripts,
+            self.use_http,
             self.stall_readers,
             self.stall_subscribers,
         ]
@@ -169,7 +198,7 @@ def main() -> None:
     parser.add_argument("--value-bytes", type=int, default=4 * MB, help="the longest value")
     arguments = parser.parse_args()
     for mode, options in MODES.items():
-        cluster = LimitedCluster(arguments.program, on_loopback(NAMES), options, saves=True)
+        cluster = LimitedCluster(arguments.program, on_loopback(NAMES), [*options, "--http", f"{LOOPBACK}:0"], saves=True)
         with cluster.limited_to(arguments.memory), cluster.running():
             crowd = Crowd(cluster, arguments)
             crowd.run(arguments.seconds / len(MODES))

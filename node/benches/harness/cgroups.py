@@ -36,6 +36,9 @@ class LimitedCluster(Cluster):
                 group.mkdir()
                 cleanup.callback(group.rmdir)
                 (group / limit_file).write_text(str(mebibytes << 20))
+                # A node that swaps would exceed its limit without being killed.
+                if (swap_limit := group / "memory.swap.max").exists():
+                    swap_limit.write_text("0")
             yield
 
     def command(self, name: str) -> list[str]:

@@ -29,6 +29,8 @@ class Cluster(Servers):
         # Further options for single nodes.
         self.options_of: dict[str, list[str]] = {}
         self.saves = saves
+        # What each node has printed at its last start, by the option that opens the port.
+        self.addresses: dict[str, dict[str, str]] = {}
         self.seeds = self.names
         self.expected_members = len(hosts)
 
@@ -70,8 +72,11 @@ class Cluster(Servers):
         addresses = output.readline()
         if not addresses:
             self.exit_with_log(name)
-        address = json.loads(addresses)[self.client_port]
-        self.ports[name] = int(address.rpartition(":")[2])
+        self.addresses[name] = json.loads(addresses)
+        self.ports[name] = self.port_of(name, self.client_port)
+
+    def port_of(self, name: str, option: str) -> int:
+        return int(self.addresses[name][option].rpartition(":")[2])
 
     def settle(self) -> None:
         if len(self.hosts) > 1:
