@@ -48,6 +48,7 @@ impl RedisSetup {
             );
             node.add_service(parcels::SERVICE, parcels::service(store.clone(), resources.parcels.clone()));
             node.add_service(import::SERVICE, import::service(store.clone()));
+            node.add_service(import::pieces::SERVICE, import::pieces::service(store.clone()));
         }
         Self(common)
     }

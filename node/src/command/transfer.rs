@@ -108,7 +108,21 @@ impl Endpoint {
         codec::decode_huge(&self.ask_for_bytes(path, question).await?).map_err(cannot_parse)
     }
 
+    /// `None` if the node does not know the path.
+    async fn ask_if_known<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        question: &impl Serialize,
+    ) -> Result<Option<T>, Failure> {
+        let body = self.post(path, question).await?;
+        body.map(|body| codec::decode_huge(&body).map_err(cannot_parse)).transpose()
+    }
+
     async fn ask_for_bytes(&self, path: &str, question: &impl Serialize) -> Result<Bytes, Failure> {
+        self.post(path, question).await?.ok_or_else(|| Failure(REFUSED, client::UNKNOWN_COMMAND.into()))
+    }
+
+    async fn post(&self, path: &str, question: &impl Serialize) -> Result<Option<Bytes>, Failure> {
         let Self { address, token } = self;
         let mut body = Vec::new();
         codec::encode(question, &mut body);
@@ -119,8 +133,8 @@ impl Endpoint {
         let response =
             response.map_err(|problem| Failure(REFUSED, format!("no answer from {address}: {problem:#}")))?;
         match response.status {
-            StatusCode::OK => Ok(response.body),
-            StatusCode::NOT_FOUND => Err(Failure(REFUSED, client::UNKNOWN_COMMAND.into())),
+            StatusCode::OK => Ok(Some(response.body)),
+            StatusCode::NOT_FOUND => Ok(None),
             _ => Err(Failure(REFUSED, String::from_utf8_lossy(&response.body).trim_end().into())),
         }
     }

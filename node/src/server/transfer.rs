@@ -12,6 +12,8 @@ use serde::Deserialize;
 use swimring_membership::codec;
 use swimring_redis::rdb::{Reason, Record};
 pub use swimring_redis::transfer::export::{Page, Position};
+#[doc(hidden)]
+pub use swimring_redis::transfer::import::pieces::split;
 pub use swimring_redis::transfer::import::{BATCH_BYTES_MAX, Verdict};
 pub use swimring_redis::transfer::{PARCEL_TIMEOUT, PATIENCE};
 use swimring_redis::transfer::{export, import};
@@ -38,6 +40,7 @@ pub(super) fn router(node: Swimring, expected: usize) -> Router {
         .route("/data/export", post(export))
         .route("/data/export/piece", post(piece))
         .route("/data/import", post(batch).layer(limit))
+        .route("/data/import/piece", post(imported_piece).layer(limit))
         .with_state(node)
 }
 
@@ -71,6 +74,12 @@ async fn batch(State(node): State<Swimring>, Query(options): Query<Options>, req
     let records: Vec<Record> = codec::decode_huge(&body).map_err(malformed)?;
     drop(body);
     Ok(encode(&import::batch(&node.redis, &records, options.replace).await.map_err(unavailable)?))
+}
+
+/// Takes a piece of a collection that was skipped for lack of room, and returns a [`Verdict`].
+async fn imported_piece(State(node): State<Swimring>, Query(options): Query<Options>, body: Bytes) -> Encoded {
+    let piece = codec::decode_huge(&body).map_err(malformed)?;
+    Ok(encode(&import::pieces::send(&node.redis, &piece, options.replace).await.map_err(unavailable)?))
 }
 
 fn malformed(problem: codec::Malformed) -> (StatusCode, String) {

@@ -1,5 +1,9 @@
 //! A node keeps its memory budget, and tells what takes the memory.
 
+use swimring::rdb::{Item, Reader};
+use swimring::server::transfer::split;
+use swimring_values::encode;
+
 use crate::harness::redis::{Answer, REDIS, RedisClient, talk};
 use crate::harness::{Node, Testbed, wait_until};
 
@@ -60,23 +64,92 @@ fn clients_whose_long_commands_exceed_the_budget_together_take_turns() {
     });
 }
 
-#[test]
-fn a_node_copies_no_collection_as_a_whole_that_its_budget_has_no_room_for() {
-    let testbed = Testbed::new();
+/// A list of 24 MB, of which five copies exceed the budget, and its backup.
+fn node_with_a_backlog(testbed: &Testbed) -> (Node, String) {
     let [a] = testbed.cluster(&[REDIS, &["--memory", "160MiB", "--majority", "--expect", "1"]].concat());
     let mut client = RedisClient::of(&a);
-    let job = "j".repeat(500_000);
-    for length in 1..=40 {
+    for length in 1..=48 {
+        let job = format!("{length}{}", "j".repeat(500_000));
         wait_until("the list grows", || client.ask(&["RPUSH", "{jobs}list", &job]) == format!(":{length}"));
-    }
-    for target in ["{jobs}other", "other"] {
-        assert!(client.ask(&["RENAME", "{jobs}list", target]).starts_with("-OOM"));
     }
     let file = testbed.path_to("backup.rdb");
     assert_eq!(a.ask(&["data", "export", &file]).0, Some(0));
-    assert_eq!(talk(&a, "LLEN {jobs}list\nDEL {jobs}list"), ":40 :1");
-    let (code, report) = a.ask(&["data", "import", &file]);
-    assert!(code == Some(1) && report.contains("skipped 1: the owner has no room"), "{code:?} {report}");
+    (a, file)
+}
+
+#[test]
+fn a_node_renames_no_collection_that_it_has_no_room_to_copy() {
+    let testbed = Testbed::new();
+    let (a, _) = node_with_a_backlog(&testbed);
+    for target in ["{jobs}other", "other"] {
+        assert!(RedisClient::of(&a).ask(&["RENAME", "{jobs}list", target]).starts_with("-OOM"));
+    }
+    assert_eq!(talk(&a, "LLEN {jobs}list"), ":48");
+}
+
+#[test]
+fn a_node_restores_the_backup_of_a_large_list_within_the_same_budget() {
+    let testbed = Testbed::new();
+    let (a, file) = node_with_a_backlog(&testbed);
+    let import = |options: &[&str]| a.ask(&[&["data", "import", &file], options].concat());
+    let list = || RedisClient::of(&a).call(&["LRANGE", "{jobs}list", "0", "-1"]);
+    let original = list();
+    let assert_restored = |(code, report): (Option<i32>, String)| {
+        assert_eq!((code, report.lines().next()), (Some(0), Some("imported 1 values")));
+        assert!(list() == original);
+        assert_eq!(talk(&a, "TTL {jobs}list"), ":-1");
+    };
+
+    assert_eq!(talk(&a, "DEL {jobs}list"), ":1");
+    assert_restored(import(&[]));
+
+    assert_eq!(talk(&a, "LTRIM {jobs}list 0 0"), "+OK");
+    assert!(import(&[]).1.contains("kept the present values of 1 keys"));
+    assert_eq!(talk(&a, "LLEN {jobs}list"), ":1");
+    assert_restored(import(&["--replace", "--yes"]));
+
+    // That is what an interrupted import leaves.
+    assert_eq!(talk(&a, "LTRIM {jobs}list 0 0\nEXPIRE {jobs}list 60"), "+OK :1");
+    assert_restored(import(&[]));
+}
+
+#[test]
+fn an_import_in_pieces_stores_each_once_and_stops_if_a_client_interferes() {
+    let testbed = Testbed::new();
+    let (a, file) = node_with_a_backlog(&testbed);
+    let backup = std::fs::read(file).unwrap();
+    let Some(Item::Record(list)) = Reader::new(&*backup).unwrap().read().unwrap() else { panic!("there is no list") };
+    let pieces = Vec::from_iter(split(&list).take(3).map(|piece| encode(&piece)));
+    let send = |number: usize| a.admin_http("POST", "/data/import/piece?replace=true", &pieces[number]);
+
+    assert_eq!([0, 0, 1, 1].map(|number| send(number).status), [200; 4]);
+    assert_eq!(talk(&a, "LLEN {jobs}list"), ":2");
+    assert_ne!(talk(&a, "TTL {jobs}list"), ":-1");
+
+    assert_eq!(talk(&a, "RPUSH {jobs}list new"), ":3");
+    assert!(String::from_utf8_lossy(&send(2).body).contains("a client has changed the key \"{jobs}list\""));
+    assert_eq!(talk(&a, "LLEN {jobs}list\nTTL {jobs}list"), ":3 :-1");
+}
+
+#[test]
+fn an_import_without_room_for_a_large_list_changes_nothing() {
+    let testbed = Testbed::new();
+    let (a, file) = node_with_a_backlog(&testbed);
+    assert_eq!(talk(&a, "DEL {jobs}list\nRPUSH {jobs}list present"), ":1 :1");
+    let mut client = RedisClient::of(&a);
+    let value = "v".repeat(500_000);
+    let is_refused = |number: &u32| client.ask(&["SET", &number.to_string(), &value]).starts_with("-OOM");
+    (0..1_000).find(is_refused).expect("the budget holds");
+    assert_eq!(talk(&a, "DEL 0 1 2 3 4 5 6 7 8 9"), ":10");
+    let assert_skipped = || {
+        let (code, report) = a.ask(&["data", "import", &file, "--replace", "--yes"]);
+        assert!(code == Some(1) && report.contains("skipped 1: the owner has no room"), "{code:?} {report}");
+    };
+
+    assert_skipped();
+    assert_eq!(talk(&a, "LLEN {jobs}list\nDEL {jobs}list"), ":1 :1");
+    assert_skipped();
+    assert_eq!(talk(&a, "EXISTS {jobs}list"), ":0");
 }
 
 #[test]

@@ -168,7 +168,7 @@ impl Collection {
 }
 
 /// The strings of a stored collection, which follow its length.
-pub(super) fn strings(mut encoded: &[u8]) -> impl Iterator<Item = &[u8]> {
+pub(crate) fn strings(mut encoded: &[u8]) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || {
         let (Slice(string), rest) = codec::decode_long_prefix(encoded).ok()?;
         encoded = rest;

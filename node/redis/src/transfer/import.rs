@@ -29,6 +29,8 @@ use crate::rdb::{KeyParts, Reason, Record};
 use crate::wire::parcels;
 use crate::wire::unix_ms;
 
+pub mod pieces;
+
 pub(crate) const SERVICE: &str = "swimring.import";
 
 /// Most bytes of a batch with several records. Every store allows calls of 1 MiB.
@@ -99,13 +101,7 @@ async fn store_all(store: &Store, batch: &Batch<Record>) -> Option<(Vec<Option<V
     for records in batch.records.chunks(RECORDS_AT_ONCE) {
         let key_hash = |record: &Record| Some(calls.hash(KeyParts::of(&record.key.0)?.routing_key()));
         let key_hashes: Vec<KeyHash> = records.iter().map(key_hash).collect::<Option<_>>()?;
-        let claimed = |replica: &Replica| {
-            let key_hash = key_hashes.iter().find(|key_hash| replica.access(**key_hash) == Access::Claiming)?;
-            Some(replica.entries().group_of(*key_hash))
-        };
-        while let Some(group) = store.with(claimed)? {
-            store.claimed(group).await;
-        }
+        wait_for_claims(store, &key_hashes).await?;
         let now = store.now()?;
         copies.push(store.change(|replica| {
             for (key_hash, record) in key_hashes.iter().zip(records) {
@@ -118,6 +114,24 @@ async fn store_all(store: &Store, batch: &Batch<Record>) -> Option<(Vec<Option<V
         tokio::task::yield_now().await;
     }
     Some((verdicts, copies))
+}
+
+/// `None` if the node has ended.
+async fn wait_for_claims(store: &Store, key_hashes: &[KeyHash]) -> Option<()> {
+    let claimed = |replica: &Replica| {
+        let key_hash = key_hashes.iter().find(|key_hash| replica.access(**key_hash) == Access::Claiming)?;
+        Some(replica.entries().group_of(*key_hash))
+    };
+    while let Some(group) = store.with(claimed)? {
+        store.claimed(group).await;
+    }
+    Some(())
+}
+
+/// When a record expires that was sent at this time of day.
+fn expiry_of(record: &Record, sent_unix_ms: i64, arrived: Instant) -> Option<Instant> {
+    let left_ms = record.expires_ms?.saturating_sub(sent_unix_ms).clamp(0, TTL_MS_MAX);
+    Some(arrived + Duration::from_millis(left_ms as u64))
 }
 
 fn is_served(replica: &Replica, key_hash: KeyHash) -> bool {
@@ -146,8 +160,7 @@ impl Owner<'_> {
         if !self.batch.replace && (has_value(key) || other.as_deref().is_some_and(has_value)) {
             return Some(Verdict::Kept);
         }
-        let left = |at: i64| Duration::from_millis(at.saturating_sub(self.batch.unix_ms).clamp(0, TTL_MS_MAX) as u64);
-        let expires = record.expires_ms.map(|at| self.arrived + left(at));
+        let expires = expiry_of(record, self.batch.unix_ms, self.arrived);
         // The key-value service follows the settings of this cluster. Other maps choose their own number.
         let own =
             if key.starts_with(b"\x02kv") { None } else { record.copies.map(|copies| copies.min(COPIES_MAX as u8)) };

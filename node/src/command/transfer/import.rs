@@ -9,7 +9,7 @@ use std::process::ExitCode;
 
 use serde_json::json;
 use swimring::rdb::{Item, KeyParts, ReadError, Reader, Reason, Record, Skipped};
-use swimring::server::transfer::{BATCH_BYTES_MAX, Verdict};
+use swimring::server::transfer::{BATCH_BYTES_MAX, Verdict, split};
 
 use super::renumbering::Renumbering;
 use super::{Endpoint, is_standard_stream};
@@ -43,8 +43,7 @@ pub(super) async fn run(
             node.address
         ))?;
     }
-    let mut import =
-        Import { node, renumbering, path: format!("/data/import?replace={replace}"), tally: Tally::default() };
+    let mut import = Import { node, renumbering, replace, tally: Tally::default() };
     if let Err(Failure(code, why)) = import.all(&file, unreadable).await {
         let stored = import.tally.imported;
         return Err(Failure(code, format!("{why}. The import has stopped; at least {stored} values were stored")));
@@ -93,8 +92,7 @@ fn check(mut file: &File, renumbering: &Renumbering, unreadable: impl Fn(ReadErr
 struct Import<'a> {
     node: &'a Endpoint,
     renumbering: &'a Renumbering,
-    /// The path of each request.
-    path: String,
+    replace: bool,
     tally: Tally,
 }
 
@@ -124,14 +122,30 @@ impl Import<'_> {
     }
 
     async fn send(&mut self, batch: &[Record]) -> Result<(), Failure> {
-        let verdicts: Vec<Verdict> = self.node.ask(&self.path, &batch).await?;
+        let verdicts: Vec<Verdict> = self.node.ask(&format!("/data/import?replace={}", self.replace), &batch).await?;
         if verdicts.len() != batch.len() {
             return Err(Failure(INTERNAL_ERROR, "the node has not answered for each value".into()));
         }
-        for (record, verdict) in batch.iter().zip(verdicts) {
+        for (record, mut verdict) in batch.iter().zip(verdicts) {
+            if verdict == Verdict::Skipped(Reason::Full) {
+                verdict = self.send_in_pieces(record).await?.unwrap_or(verdict);
+            }
             self.tally.count(record, verdict);
         }
         Ok(())
+    }
+
+    /// Needs less memory at the nodes. `None` if the record has no pieces, or if the node runs 0.1.6 or earlier.
+    async fn send_in_pieces(&self, record: &Record) -> Result<Option<Verdict>, Failure> {
+        let path = format!("/data/import/piece?replace={}", self.replace);
+        let mut verdict = None;
+        for piece in split(record) {
+            verdict = self.node.ask_if_known(&path, &piece).await?;
+            if verdict != Some(Verdict::Stored) {
+                break;
+            }
+        }
+        Ok(verdict)
     }
 }
 

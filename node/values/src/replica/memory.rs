@@ -3,9 +3,11 @@
 use swimring_membership::Instant;
 use swimring_proto::member_report::MemoryUse;
 
+use swimring_ring::KeyHash;
+
 use super::Replica;
 use super::stored::budget::{Budget, Level};
-use super::stored::entries::StoreLimits;
+use super::stored::entries::{Room, StoreLimits};
 
 /// A whole value is read, sent, received, stored and replicated. One node may do all of that.
 const WHOLE_COPIES: usize = 5;
@@ -25,6 +27,12 @@ impl<W> Replica<W> {
     #[doc(hidden)]
     pub fn can_handle_whole(&self, bytes: usize) -> bool {
         !self.is_too_long(bytes) || bytes.saturating_mul(WHOLE_COPIES) <= self.stored.entries.spare_memory()
+    }
+
+    /// Whether a value can grow by so many bytes without an eviction.
+    #[doc(hidden)]
+    pub fn has_room_for_bytes(&self, key_hash: KeyHash, copies: u8, bytes: usize) -> bool {
+        self.has_room(key_hash, copies, Room::for_bytes(bytes))
     }
 
     /// See [`Budget::keep_room_for_takeover`].

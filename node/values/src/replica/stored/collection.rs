@@ -51,7 +51,8 @@ pub enum Kind {
 }
 
 impl Kind {
-    fn has_names(self) -> bool {
+    /// Whether each element has a name besides its value.
+    pub fn has_names(self) -> bool {
         self.form() != Form::Plain
     }
 
