@@ -27,6 +27,7 @@ use super::saving::{Saving, Writer};
 use super::{Replica, Store};
 use crate::replica::GROUPS_LOG2;
 use crate::replica::saving::start::{Awaited, Resumption, Start, StartStatus};
+use crate::replica::stored::budget::Budget;
 use crate::replica::stored::lineage::Lineage;
 
 /// The service with which a store that starts asks the others.
@@ -176,8 +177,9 @@ impl Store {
             }
         };
         let reader = Arc::clone(&system);
-        let read =
-            spawn_blocking(system.has_threads(), &Handle::current(), move || Files::read(directory, reader, name));
+        let budget = self.settings().budget.unwrap_or(Budget::UNLIMITED);
+        let read = move || Files::read(directory, reader, name, budget);
+        let read = spawn_blocking(system.has_threads(), &Handle::current(), read);
         let (files, series) = read.await.map_err(io::Error::other).and_then(|read| read).map_err(failure)?;
         let hash_sample = hasher.hash(b"swimring").0;
         if series

@@ -263,6 +263,8 @@ pub enum Merged {
 pub struct Entries {
     layout: Layout,
     groups: Box<[Group]>,
+    /// The latest one that has moved to [fill a hole](Self::fill_holes_of_groups).
+    relocated_group: usize,
     /// When each group has to be looked at for expired entries.
     due: BTreeSet<(Instant, u32)>,
     limits: StoreLimits,
@@ -286,6 +288,7 @@ impl Entries {
         Self {
             layout,
             groups,
+            relocated_group: 0,
             due: BTreeSet::new(),
             limits,
             budget: Budget::UNLIMITED,
@@ -521,7 +524,11 @@ impl Entries {
         self.log.replace(None, &mut entry);
         let number = self.layout.group_of(entry.key_hash);
         let due = self.groups[number].next_expiry;
+        let grows = self.groups[number].is_at_capacity();
         self.groups[number].push(entry, &self.hasher);
+        if grows {
+            self.fill_holes_of_groups();
+        }
         self.schedule(number, due);
     }
 

@@ -11,6 +11,7 @@ use super::{Files, Series};
 use crate::replica::GROUPS_LOG2;
 use crate::replica::saving::blocks::FileName;
 use crate::replica::saving::notes::Moment;
+use crate::replica::stored::budget::Budget;
 use crate::replica::stored::cells::Layout;
 use crate::replica::stored::entries::{Entries, Merged, StoreLimits};
 
@@ -56,7 +57,7 @@ impl SavedValues {
     /// # Errors
     /// If they cannot be read, or are of a later release or of another cluster than the earlier ones.
     pub fn read(&mut self, directory: Box<dyn SaveDirectory>) -> io::Result<LeftOut> {
-        let (files, all) = Files::read(directory, Arc::clone(&self.system), String::new())?;
+        let (files, all) = Files::read(directory, Arc::clone(&self.system), String::new(), Budget::UNLIMITED)?;
         if all.is_empty() && files.damaged_bytes == 0 {
             return Err(io::Error::other("the files are empty"));
         }

@@ -15,6 +15,7 @@ use crate::replica::saving::blocks::FileName;
 use crate::replica::saving::notes::Stamp;
 use crate::replica::saving::reading::{Ending, Reader, ending};
 use crate::replica::saving::start::{Facts, Saved};
+use crate::replica::stored::budget::Budget;
 use crate::store::content;
 
 /// What was read from the files of one node.
@@ -45,6 +46,7 @@ impl Files {
         directory: Box<dyn SaveDirectory>,
         system: Arc<dyn System>,
         node: String,
+        budget: Budget,
     ) -> io::Result<(Self, Vec<Series>)> {
         let listed = directory.list()?;
         let mut names: Vec<FileName> = listed.iter().filter_map(|name| FileName::parse(name)).collect();
@@ -68,7 +70,7 @@ impl Files {
         };
         let mut all = Vec::new();
         for names in names.chunk_by(|one, other| one.node == other.node) {
-            let series = files.read_series(names)?;
+            let series = files.read_series(names, budget)?;
             if series.reader.checkpoint.is_some() || !series.reader.entries.is_empty() {
                 all.push(series);
             }
@@ -77,7 +79,7 @@ impl Files {
     }
 
     /// Reads the files of one node.
-    fn read_series(&mut self, names: &[FileName]) -> io::Result<Series> {
+    fn read_series(&mut self, names: &[FileName], budget: Budget) -> io::Result<Series> {
         let node = names[0].node.clone();
         // The page faults of a new buffer for each file would take longer than reading it.
         let mut buffer = Vec::new();
@@ -98,7 +100,9 @@ impl Files {
         }
         expected.extend(later.iter().map(|name| File::new(name.clone(), 0)));
 
-        let reader = Reader::new(Instant::ORIGIN, Duration::ZERO, self.system.seed(), content);
+        let mut reader = Reader::new(Instant::ORIGIN, Duration::ZERO, self.system.seed(), content);
+        // A reader refuses nothing, but packs its entries more tightly as it nears the budget.
+        reader.entries.budget = budget;
         let mut series = Series { node, reader, stamp: stamped.map(|(_, stamp)| stamp), is_damaged: false };
         for mut file in expected {
             if names.contains(&file.name) {

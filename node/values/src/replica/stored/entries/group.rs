@@ -11,6 +11,10 @@ use swimring_ring::KeyHash;
 use super::large::{Large, ORDINARY_ENTRIES_MAX};
 use super::sections::{self, SECTION_ENTRIES, Section};
 use super::{Entry, NEVER};
+use crate::replica::stored::budget::allocated;
+
+/// mimalloc puts allocations up to this size into pages with others.
+const SHARES_PAGES_UP_TO_BYTES: usize = 512 << 10;
 
 /// Neighbouring entries.
 #[derive(Debug)]
@@ -48,9 +52,8 @@ impl Group {
     }
 
     pub(super) fn push(&mut self, entry: Entry, hasher: &FixedState) {
-        if self.entries.len() == self.entries.capacity() {
-            // By a quarter, not double: free room costs memory in every group.
-            self.entries.reserve_exact((self.entries.len() / 4).max(4));
+        if self.is_at_capacity() {
+            self.grow();
         }
         let hash = hasher.hash_one(entry.content.key());
         let at = self.entries.len() as u32;
@@ -61,6 +64,27 @@ impl Group {
         self.note_change(at as usize);
         let entries = &self.entries;
         self.index.insert_unique(hash, at, |at| hasher.hash_one(entries[*at as usize].content.key()));
+    }
+
+    pub(super) fn is_at_capacity(&self) -> bool {
+        self.entries.len() == self.entries.capacity()
+    }
+
+    /// To the allocator's next size, not double: spare capacity costs memory in every group.
+    fn grow(&mut self) {
+        let len = self.entries.len();
+        let least = len + (len / 8).max(4);
+        let capacity = allocated(least * size_of::<Entry>()) / size_of::<Entry>();
+        self.entries.reserve_exact(capacity - len);
+    }
+
+    /// Moves the entries into a new allocation of the same size, unless they have their own pages.
+    pub(super) fn relocate(&mut self) {
+        if self.entries.capacity() * size_of::<Entry>() <= SHARES_PAGES_UP_TO_BYTES {
+            let mut entries = Vec::with_capacity(self.entries.capacity());
+            entries.append(&mut self.entries);
+            self.entries = entries;
+        }
     }
 
     /// Removes the entry at a position. The last entry takes its place.
