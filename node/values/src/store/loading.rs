@@ -179,7 +179,9 @@ impl Store {
         let reader = Arc::clone(&system);
         let budget = self.settings().budget.unwrap_or(Budget::UNLIMITED);
         let read = move || Files::read(directory, reader, name, budget);
-        let read = spawn_blocking(system.has_threads(), &Handle::current(), read);
+        let has_threads = system.has_threads();
+        let read = move || if has_threads { on_own_thread(read)? } else { read() };
+        let read = spawn_blocking(has_threads, &Handle::current(), read);
         let (files, series) = read.await.map_err(io::Error::other).and_then(|read| read).map_err(failure)?;
         let hash_sample = hasher.hash(b"swimring").0;
         if series
@@ -402,4 +404,11 @@ async fn ask(node: &Host, member: NodeId, question: Bytes) -> Option<StartStatus
         }
         _ => None,
     }
+}
+
+/// An allocator gives pages to threads. Those of an idle thread stay resident after other threads have freed their contents,
+/// whereas those of a thread that has ended do not.
+fn on_own_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
+    let thread = std::thread::Builder::new().name("swimring-load".into()).spawn(work)?;
+    Ok(thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
 }
