@@ -79,7 +79,7 @@ pub(crate) struct Sums {
     deletion_memory: usize,
     /// The values that expire.
     pub(super) expiring: usize,
-    /// Of the plain values and tombstones that were removed or replaced since the last [repacking](super::repacking).
+    /// Of the short plain values and tombstones that were removed or replaced since the last [repacking](super::repacking).
     pub(super) freed_memory: usize,
     /// `None` until a client asks for the number of keys.
     pub(super) census: Option<Box<Census>>,
@@ -98,7 +98,8 @@ impl Sums {
         if entry.is_deleted && !is_receipt(entry) {
             self.deletion_memory = self.deletion_memory.wrapping_add_signed(by * memory as isize);
         }
-        if by < 0 && entry.collection().is_none() {
+        let has_own_pages = matches!(entry.content(), KeyValue::Provided(..));
+        if by < 0 && entry.collection().is_none() && !has_own_pages {
             self.freed_memory = self.freed_memory.saturating_add(memory);
         }
         if !entry.is_deleted && entry.expires != NEVER {
