@@ -62,6 +62,7 @@ use crate::telemetry::requests::Requests;
 use crate::telemetry::{metrics, trace};
 use crate::transport::system::Clock;
 
+mod body_buffer;
 mod connections;
 mod control_plane;
 mod cork;

@@ -269,7 +269,7 @@ async fn on_stream(session: &Session, send: SendStream, mut recv: RecvStream) ->
     let exchange = Exchange { session: session.clone(), send, recv };
     // Covers the buffers of the stream as well, but never more than the longest body.
     let bytes = (opening.len() + DUPLEX_BYTES).min(session.calls.body_bytes_max).max(opening.len());
-    on_call(session, call, Body::Opening(opening.into(), Box::new(exchange), bytes), None);
+    on_call(session, call, Body::Opening(opening, Box::new(exchange), bytes), None);
     Ok(())
 }
 

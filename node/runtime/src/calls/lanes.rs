@@ -253,9 +253,9 @@ impl From<&[u8]> for OwnedBody {
     }
 }
 
-impl From<Vec<u8>> for OwnedBody {
-    fn from(body: Vec<u8>) -> Self {
-        Self(body.into())
+impl From<Bytes> for OwnedBody {
+    fn from(body: Bytes) -> Self {
+        Self(body)
     }
 }
 

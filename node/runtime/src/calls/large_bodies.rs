@@ -4,11 +4,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use quinn::{RecvStream, VarInt};
 use swimring_forwarder::wire::{Frame, PREFIX_BYTES, Prefix};
 use swimring_membership::codec::Malformed;
 use tokio::sync::Semaphore;
 
+use super::body_buffer::BodyBuffer;
 use super::connections::Session;
 use super::lanes::{close_malformed, on_arrival};
 use super::links::Unacknowledged;
@@ -18,8 +20,6 @@ use super::{ANSWER_TOO_LONG, CALL_TIMEOUT_MAX};
 use crate::telemetry::metrics;
 use crate::transport::stream_limits::LARGE_BODIES_MAX;
 
-/// How much memory a large body gets before it has arrived. It then gets all, because a buffer that grows is copied.
-const RESERVED_BYTES_MAX: usize = 1 << 20;
 /// Timeout for sending or receiving a large body: no call waits longer.
 pub(super) const LARGE_TIMEOUT: Duration = CALL_TIMEOUT_MAX;
 
@@ -130,34 +130,27 @@ pub(super) async fn read_response<'a>(
     response: Frame<'a>,
     length: usize,
     on_progress: impl Fn() -> bool,
-) -> Option<(Frame<'a>, Vec<u8>)> {
+) -> Option<(Frame<'a>, Bytes)> {
     match response {
         Frame::Ok { seq, fence } | Frame::Executed { seq, fence } if length > session.calls.body_bytes_max => {
             _ = stream.stop(VarInt::from_u32(0));
-            Some((Frame::Executed { seq, fence }, ANSWER_TOO_LONG.to_vec()))
+            Some((Frame::Executed { seq, fence }, Bytes::from_static(ANSWER_TOO_LONG)))
         }
         response => Some((response, read_body(stream, length, on_progress).await?)),
     }
 }
 
 /// Reads a body of `length` bytes. Calls `on_progress` after each part, which returns whether the rest is still wanted.
-pub(super) async fn read_body(
-    stream: &mut RecvStream,
-    length: usize,
-    on_progress: impl Fn() -> bool,
-) -> Option<Vec<u8>> {
-    let mut body = Vec::with_capacity(length.min(RESERVED_BYTES_MAX));
-    while body.len() < length {
-        let chunk = stream.read_chunk(length - body.len(), true).await.ok()??;
-        if body.len() + chunk.bytes.len() > body.capacity() {
-            body.reserve_exact(length - body.len());
-        }
-        body.extend_from_slice(&chunk.bytes);
+pub(super) async fn read_body(stream: &mut RecvStream, length: usize, on_progress: impl Fn() -> bool) -> Option<Bytes> {
+    let mut body = BodyBuffer::new(length);
+    while body.missing_bytes() > 0 {
+        let chunk = stream.read_chunk(body.missing_bytes(), true).await.ok()??;
+        body.append(&chunk.bytes);
         if !on_progress() {
             return None;
         }
     }
-    Some(body)
+    Some(body.finish())
 }
 
 /// Marks an attempt whose large response is arriving, so that no second stream delivers one.

@@ -67,7 +67,7 @@ impl Body {
             Self::Received(body) => Some((body, None)),
             Self::Opening(body, exchange, _) => Some((body, Some(exchange))),
             Self::Streamed(mut stream, length) => {
-                Some((Box::pin(read_body(&mut stream, length, || true)).await?.into(), None))
+                Some((Box::pin(read_body(&mut stream, length, || true)).await?, None))
             }
         }
     }
