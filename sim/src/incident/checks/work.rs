@@ -94,12 +94,17 @@ fn check_messages(run: &Circumstances<'_>, keys: [usize; 2], findings: &mut Find
     let Some(first) = sent.get(equal).into_iter().chain(received.get(equal)).min() else {
         return findings.pass(Property::MessageArrives);
     };
-    let may_wait = equal == received.len() && is_inbox_full(run, keys[1]);
+    // Messages arrive in order, so one waits only if all later ones do.
+    let may_wait = |write: usize| {
+        let mut from_here = sent.iter().skip_while(|sent| **sent != write);
+        sent.contains(&write) && from_here.all(|sent| !received.contains(sent)) && is_inbox_full(run, keys[1])
+    };
     // The fault that explains the first difference need not explain a later message that only one of the values has.
     let unmatched = sent.iter().chain(received).filter(|write| sent.contains(write) != received.contains(write));
     let last = unmatched.max().filter(|last| *last != first);
     for &write in [first].into_iter().chain(last) {
-        let rule = rule_for_message(run, keys, &run.history.operations[write]).or(may_wait.then_some(Rule::StoreFull));
+        let rule = rule_for_message(run, keys, &run.history.operations[write]);
+        let rule = rule.or(may_wait(write).then_some(Rule::StoreFull));
         findings.classify(Property::MessageArrives, run.history.end, rule, || {
             let write = run.history.describe(write);
             format!("{} messages were sent and {} received; they differ at {write}", sent.len(), received.len())
@@ -120,8 +125,10 @@ fn rule_for_message(run: &Circumstances<'_>, keys: [usize; 2], write: &Operation
     let since_whole = run.last_whole_before(since.start)..since.end;
     let has_lost_holders = keys.iter().any(|key| !run.lost_holders(&since_whole, *key).is_empty());
     let may_be_evicted = full_stores::is_evictable(run, Kind::Order) && full_stores::has_full_node(run, &since);
+    let has_lost_only_holder = keys.iter().any(|key| full_stores::has_lost_only_holder(run, *key, write, since.end));
     rule_of_sides(run, &since)
         .or(has_lost_holders.then_some(Rule::HoldersLost))
         .or(run.rule_of_second_history(&since))
         .or(may_be_evicted.then_some(Rule::Evicted))
+        .or(has_lost_only_holder.then_some(Rule::StoreFull))
 }

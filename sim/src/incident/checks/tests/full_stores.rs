@@ -91,6 +91,22 @@ fn a_full_store_lets_a_message_wait_and_loses_none() {
 }
 
 #[test]
+fn a_message_may_wait_after_an_earlier_one_has_lost_its_sender() {
+    let sent = || Story::of(SMALL).kind(Kind::Order).order(N1, "a").at(10).restart(HOLDERS).at(20).order(N1, "b");
+    let missing = |story: Story| story.fill(ALL).settle().read(N1, "b").read_inbox(N1, "a");
+    assert!(missing(sent()).with_waiting_messages().findings().violations.is_empty());
+    missing(sent()).assert_violates(Property::MessageArrives);
+}
+
+#[test]
+fn a_message_is_lost_with_its_only_holder_like_any_write() {
+    let unsettled = || Story::of(SMALL).kind(Kind::Order).fill(ALL).change(&[], |_| {});
+    let lose = |story: Story| story.order(N1, "a").at(10).restart(&[N1]).at(20).read(N2, "a").read_inbox(N2, "");
+    lose(unsettled().crash(&[N3])).assert_allowed_by(Rule::StoreFull);
+    lose(unsettled()).assert_violates(Property::MessageArrives);
+}
+
+#[test]
 fn a_side_has_each_earlier_write_although_its_holder_was_full() {
     let written = Story::of(SMALL).fill(&[N2]).update(N1, "a");
     written.at(10).partition(&[N2], &[N1, N3]).read(N2, "").assert_violates(Property::ReadsAreFresh);
