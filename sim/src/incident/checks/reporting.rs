@@ -101,6 +101,8 @@ impl Aftermath<'_> {
     }
 
     fn check_lost_values(&self, judged: &[Judged], findings: &mut Findings) {
+        let tells_of_merge =
+            self.status().is_some_and(|status| status.problems.iter().any(|kind| kind == ABOUT_MERGES));
         let is_loss = |judged: &&Judged| {
             let is_now = self.shows_now(judged);
             let is_told = match judged.rule {
@@ -110,7 +112,10 @@ impl Aftermath<'_> {
             };
             // `check_set_aside` demands the report of such a write.
             let is_set_aside = self.run.history.set_aside.iter().any(|files| files.kept.contains(&judged.miss.write));
-            judged.miss.is_loss && is_now && is_told && !is_set_aside
+            // The only replica was beyond a partition, and has lost against a later write.
+            let is_told_as_merge =
+                judged.rule == Some(Rule::StoreFull) && tells_of_merge && self.is_written_in_episode(judged.miss.write);
+            judged.miss.is_loss && is_now && is_told && !is_set_aside && !is_told_as_merge
         };
         let Some((loss, status)) = judged.iter().find(is_loss).zip(self.status()) else { return };
         let tells = |kind: &String| ABOUT_VALUES.contains(&&**kind);
@@ -131,6 +136,12 @@ impl Aftermath<'_> {
         findings.classify(Property::StatusTells, Subject::Miss(loss.miss).at(status.time.end), rule, || {
             format!("{} is lost, and the status says: {}", self.run.history.describe(loss.miss.write), status.summary)
         });
+    }
+
+    /// Whether the key of a write has got another one during this episode.
+    fn is_written_in_episode(&self, write: usize) -> bool {
+        let mut of_key = self.operation(write).key.into_iter().flat_map(|key| self.run.operations_of(key));
+        of_key.any(|(number, other)| number != write && other.may_have_written() && overlap(&other.time, self.episode))
     }
 
     /// The nodes that may know of a write after some trouble.
