@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::circumstances::{Circumstances, Phase};
+use super::full_stores;
 use super::loss_rules::Case;
 use crate::incident::findings::{Breach, Property, Subject};
 use crate::incident::history::{NodeState, Nodes, Operation, Outcome, Period, Process, Snapshot, Volume, overlap};
@@ -15,7 +16,8 @@ const LEASE: Duration = Duration::from_secs(4);
 pub(super) fn recognise(run: &Circumstances<'_>, breach: &Breach) -> Option<KnownFault> {
     let inquiry = Inquiry { run, property: breach.property, at: breach.evidence.at, subject: breach.evidence.subject };
     let of_majority = || inquiry.of_late_volumes().or_else(|| inquiry.of_leases());
-    let of_mode = if run.settings.has_majority_rule { of_majority() } else { inquiry.of_returning_leaver() };
+    let of_default = || inquiry.of_returning_leaver().or_else(|| inquiry.of_second_partition());
+    let of_mode = if run.settings.has_majority_rule { of_majority() } else { of_default() };
     of_mode.or_else(|| inquiry.of_drifted_deadline())
 }
 
@@ -142,8 +144,11 @@ impl Inquiry<'_> {
 
     /// Whether two different partitions have followed each other within the last two leases.
     fn has_partition_moved(&self) -> bool {
-        let recently = self.at.saturating_sub(2 * LEASE)..self.at;
-        let phases = self.run.phases.iter().filter(|phase| overlap(&phase.period, &recently) && phase.has_faults());
+        self.has_several_partitions(&(self.at.saturating_sub(2 * LEASE)..self.at))
+    }
+
+    fn has_several_partitions(&self, period: &Period) -> bool {
+        let phases = self.run.phases.iter().filter(|phase| overlap(&phase.period, period) && phase.has_faults());
         let partitions = Vec::from_iter(phases.map(|phase| Vec::from_iter(phase.nodes.iter().map(|(_, links)| links))));
         partitions.windows(2).any(|pair| pair[0] != pair[1])
     }
@@ -255,6 +260,14 @@ impl Inquiry<'_> {
         let has_left_in_partition = has_leaver(run, &write.time) && run.splits_in(&write.time).next().is_some();
         let is_disk_lost = run.history.disk_losses.iter().any(|loss| (write.time.start..self.at).contains(&loss.at));
         (run.settings.saves && has_left_in_partition && is_disk_lost).then_some(KnownFault::ReturningLeaverHidesALoss)
+    }
+
+    /// A write from the first partition has not reached the other side of the second one, and counts as merely older.
+    fn of_second_partition(&self) -> Option<KnownFault> {
+        let run = self.run;
+        let episode = run.episodes.iter().find(|episode| episode.end == self.at)?;
+        let has_cause = self.has_several_partitions(episode) && full_stores::has_full_node(run, episode);
+        (self.property == Property::LossIsCounted && has_cause).then_some(KnownFault::SecondPartitionHidesAConflict)
     }
 }
 

@@ -69,3 +69,14 @@ fn an_unreported_loss_is_known_only_if_a_node_was_leaving_in_a_partition_during_
         .assert_shows(KnownFault::ReturningLeaverHidesALoss);
     lose(cut()).assert_is_new(Property::StatusTells);
 }
+
+#[test]
+fn a_low_count_is_known_only_after_two_partitions_of_a_full_cluster() {
+    let small = || Story::of("nodes 3 ; options --memory 256KiB");
+    let apart = |story: Story| story.at(10).partition(&[N1], &[N2, N3]).update(N1, "a").update(N2, "b");
+    let again = |story: Story| story.at(15).partition(&[N1, N3], &[N2]);
+    let merged = |story: Story| story.at(18).settle().at(20).read(N1, "b");
+    merged(again(apart(small().fill(ALL)))).assert_shows(KnownFault::SecondPartitionHidesAConflict);
+    merged(again(apart(small()))).assert_is_new(Property::LossIsCounted);
+    merged(apart(small().fill(ALL))).assert_is_new(Property::LossIsCounted);
+}
