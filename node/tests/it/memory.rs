@@ -108,6 +108,10 @@ fn a_node_restores_the_backup_of_a_large_list_within_the_same_budget() {
     assert_eq!(talk(&a, "LLEN {jobs}list"), ":1");
     assert_restored(import(&["--replace", "--yes"]));
 
+    assert_eq!(talk(&a, "DEL {jobs}list\nRPUSH {jobs}list other\nEXPIRE {jobs}list 60"), ":1 :1 :1");
+    assert!(import(&[]).1.contains("kept the present values of 1 keys"));
+    assert_restored(import(&["--replace", "--yes"]));
+
     // That is what an interrupted import leaves.
     assert_eq!(talk(&a, "LTRIM {jobs}list 0 0\nEXPIRE {jobs}list 60"), "+OK :1");
     assert_restored(import(&[]));

@@ -103,14 +103,18 @@ impl Piece {
         strings(encoded_elements(&self.record.value.0)).map(Slice).collect()
     }
 
-    /// Whether an earlier attempt has stored it, although its answer was lost.
-    fn is_end_of(&self, collection: &Collection, kind: Kind) -> bool {
-        let has_last_element = match self.strings()[..] {
-            [.., name, _] if kind.has_names() => collection.get(name.0).is_some(),
-            [.., value] => collection.backwards().next().is_some_and(|last| last.value() == value.0),
+    /// The position after its last element.
+    fn end(&self) -> usize {
+        self.position + count_elements(&self.record.value.0)
+    }
+
+    /// Judges by its last element.
+    fn is_part_of(&self, collection: &Collection, kind: Kind) -> bool {
+        match self.strings()[..] {
+            [.., name, value] if kind.has_names() => collection.get(name.0).is_some_and(|held| held.value() == value.0),
+            [.., value] => collection.at(self.end() - 1).is_some_and(|held| held.value() == value.0),
             [] => false,
-        };
-        has_last_element && collection.len() == self.position + count_elements(&self.record.value.0)
+        }
     }
 
     /// They add its elements to those before.
@@ -214,14 +218,12 @@ impl Owner<'_> {
         if replica.is_too_long_collection(piece.whole_bytes) {
             return Verdict::Skipped(Reason::ValueLength);
         }
-        // A value that is about to expire may be the rest of an interrupted import.
-        let held = replica.get(self.now, self.key_hash, &key.0);
-        let is_lasting = held.is_some_and(|held| held.expires().is_none_or(|at| at > self.now + INCOMPLETE_FOR));
-        if is_lasting && !replace {
+        let held_bytes = replica.get(self.now, self.key_hash, &key.0).map(|held| held.whole_bytes());
+        if held_bytes.is_some() && !replace && !self.has_incomplete_import(replica) {
             return Verdict::Kept;
         }
         // The first piece discards the present value, so the others have to fit as well.
-        let growth = held.map(|held| piece.whole_bytes.saturating_sub(held.whole_bytes()));
+        let growth = held_bytes.map(|bytes| piece.whole_bytes.saturating_sub(bytes));
         let may_fit = growth.is_none_or(|bytes| replica.has_room_for_bytes(self.key_hash, self.copies, bytes));
         let was_refused_for_its_length = replica.is_too_long(piece.whole_bytes);
         if !(may_fit && was_refused_for_its_length) {
@@ -234,14 +236,28 @@ impl Owner<'_> {
         }
     }
 
+    /// Whether the key is about to expire, and begins with the first piece.
+    fn has_incomplete_import(&self, replica: &mut Replica) -> bool {
+        let piece = &self.question.piece;
+        let expires = replica.get(self.now, self.key_hash, &piece.record.key.0).and_then(|held| held.expires());
+        expires.is_some_and(|at| at <= self.now + INCOMPLETE_FOR)
+            && self.open(replica).is_some_and(|collection| piece.is_part_of(&collection, self.kind))
+    }
+
+    /// The value of the key, if it is of the same kind as the piece.
+    fn open(&self, replica: &mut Replica) -> Option<Collection> {
+        let key = &self.question.piece.record.key.0;
+        let kind = Kind::of(replica.get(self.now, self.key_hash, key)?.content().value())?;
+        if kind == self.kind { replica.open(self.key_hash, key) } else { None }
+    }
+
     fn append(&self, replica: &mut Replica) -> Result<Verdict, Changed> {
         let Self { key_hash, now, .. } = *self;
         let piece = &self.question.piece;
         let key = &piece.record.key.0;
-        let held = replica.get(now, key_hash, key).filter(|held| Kind::of(held.content().value()) == Some(self.kind));
-        held.ok_or(Changed)?;
-        let collection = replica.open(key_hash, key).ok_or(Changed)?;
-        if piece.is_end_of(&collection, self.kind) {
+        let collection = self.open(replica).ok_or(Changed)?;
+        let has_lost_answer = collection.len() == piece.end() && piece.is_part_of(&collection, self.kind);
+        if has_lost_answer {
             return Ok(Verdict::Stored);
         }
         let length = collection.len();
@@ -292,9 +308,9 @@ mod tests {
             let mut rebuilt = Collection::new(kind);
             for piece in pieces {
                 assert_eq!(piece.position, rebuilt.len());
-                assert!(!piece.is_end_of(&rebuilt, kind));
+                assert!(!piece.is_part_of(&rebuilt, kind));
                 rebuilt.apply(&piece.edits(kind));
-                assert!(piece.is_end_of(&rebuilt, kind));
+                assert!(piece.is_part_of(&rebuilt, kind));
             }
             assert!(rebuilt.encode() == whole.encode(), "{kind:?}");
         }
