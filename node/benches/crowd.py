@@ -37,6 +37,8 @@ SESSION = "s" * 20_000
 LARGE_KEYS = [f"large:{number}" for number in range(4)]
 HASH_FIELDS = 50_000
 SCRIPT = "local parts = {} for i = 1, ARGV[1] do parts[i] = string.rep('x', 1000) .. i end return #parts"
+# It needs little memory in Lua, and much outside of it.
+REPEATING_SCRIPT = "local parts = {} for i = 1, ARGV[1] do parts[i] = ARGV[2] end return #cjson.encode(parts)"
 READ_BY_SCRIPT: Command = ["EVAL", "return redis.call('GET', KEYS[1])", 1, LARGE_KEYS[0]]
 
 
@@ -89,7 +91,9 @@ class Crowd:
         self.together(self.random.randint(5, 40), [["GET", key] for key in self.random.sample(self.sessions, 500)])
 
     def run_scripts(self) -> None:
-        self.together(self.random.randint(2, 10), [["EVAL", SCRIPT, 1, "script", self.random.randint(100, 15_000)]])
+        script = self.random.choice([SCRIPT, REPEATING_SCRIPT])
+        command: Command = ["EVAL", script, 1, "script", self.random.randint(100, 15_000), SESSION]
+        self.together(self.random.randint(2, 10), [command])
 
     def read_by_scripts(self) -> None:
         self.together(self.random.randint(5, 40), [READ_BY_SCRIPT])

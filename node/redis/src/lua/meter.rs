@@ -55,6 +55,9 @@ impl Allowance {
     }
 }
 
+/// A longer [`Output`] gets its whole allowance at once, which takes memory only once it is used. Each growth would leave a copy.
+const DOUBLED_UP_TO_BYTES: usize = 1 << 20;
+
 /// A string that is built within an allowance.
 pub(super) struct Output {
     bytes: Vec<u8>,
@@ -64,6 +67,9 @@ pub(super) struct Output {
 impl Output {
     pub(super) fn push(&mut self, bytes: &[u8]) -> mlua::Result<()> {
         self.allowance.take(bytes.len())?;
+        if self.bytes.len() + bytes.len() > DOUBLED_UP_TO_BYTES {
+            self.bytes.reserve_exact(bytes.len() + self.allowance.0);
+        }
         self.bytes.extend_from_slice(bytes);
         Ok(())
     }

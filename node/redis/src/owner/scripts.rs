@@ -250,6 +250,9 @@ impl Runner {
         };
         let permit = self.pool.permit(if attempt.tier == Tier::Longest { Stage::LongScripts } else { Stage::Scripts });
         permit.reserve(MEMORY_COPIES * attempt.limits().memory_bytes).await;
+        if attempt.tier == Tier::Longest {
+            self.pool.let_memory_return(permit.bytes()).await;
+        }
         let runner = Arc::clone(self);
         let program = Arc::clone(program);
         let attempt = attempt.clone();

@@ -102,7 +102,7 @@ impl Pool {
     }
 
     /// Pauses while the process is so large that so many more bytes would exceed its budget.
-    async fn let_memory_return(&self, bytes: usize) {
+    pub async fn let_memory_return(&self, bytes: usize) {
         let needed = bytes + self.capacity().min(UNPERMITTED_BYTES);
         let until = Instant::now() + RETURNED_WITHIN;
         while needed > self.0.free_bytes.load(Relaxed) && Instant::now() < until {

@@ -178,7 +178,9 @@ impl<'a> Running<'a> {
         if self.was_refused && matches!(reply, Reply::Error(_)) {
             return Err(refused(reply, false));
         }
-        self.reply_bytes += reply.memory();
+        let reply_bytes = reply.memory();
+        self.reply_bytes += reply_bytes;
+        self.answer.reserve(reply_bytes);
         codec::encode(&Some(reply), &mut self.answer);
         // 0.1.4 cannot fetch an answer that is longer than a call.
         let counted_bytes = self.answer.len() - if self.store.has_queues() { answer_bytes } else { 0 };
