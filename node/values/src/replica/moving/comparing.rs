@@ -14,7 +14,7 @@ use super::siblings::Family;
 use super::{MESSAGE_BYTES, Moving, NAMED_BYTES, NAMED_ENTRIES};
 use crate::replica::stored::budget::Level;
 use crate::replica::stored::encoding::{bytes_of, encode};
-use crate::replica::stored::entries::{Entry, Room};
+use crate::replica::stored::entries::Entry;
 use crate::replica::stored::{Stored, VersionRef};
 use crate::replica::transfer::{Comparison, INLINE_BYTES_MAX, Manifest, Named, Priority, Unit, WantId};
 
@@ -223,8 +223,8 @@ impl<W> Moving<W> {
         }
         let Comparison { matched, lacked, lacked_bytes, .. } = self.compare_whole_families(now, stored, &manifest);
         // Pulled entries would stay in memory even if the store refuses them.
-        let fits = stored.entries.fits_budget(Room::for_bytes(lacked_bytes), Level::WholeReserve);
-        if pull.is_none() && lacked_bytes > PUSHED_BYTES_MAX && fits {
+        let fits = || self.transfers.has_room_to_pull(stored, lacked_bytes, Level::WholeReserve);
+        if pull.is_none() && lacked_bytes > PUSHED_BYTES_MAX && fits() {
             let want = self.transfers.want(now, stored, from, manifest, Priority::Background);
             self.pulled_repairs.0.insert((from.node, group), Some(want));
             return Finding::Pulls;

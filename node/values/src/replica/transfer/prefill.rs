@@ -8,12 +8,13 @@ use swimring_membership::ordered::{OrderedMap, OrderedSet};
 use swimring_membership::{Instance, Instant, NodeId};
 use swimring_ring::RingMember;
 
+use super::manifest::Manifest;
 use super::message::{Change, Listed, Listing, PrefillState, Request};
 use super::{Priority, SILENCE_MAX, Share, Transfers};
 use crate::replica::stored::Stored;
 use crate::replica::stored::arcs::GROUPS;
 use crate::replica::stored::budget::Level;
-use crate::replica::stored::entries::Room;
+use crate::replica::stored::entries::{LARGE_BYTES_MIN, Room};
 use crate::replica::stored::view::ClusterView;
 
 /// Most sources that are scanned at once.
@@ -124,8 +125,17 @@ impl Transfers {
             wanted.push((supplier, manifest));
         }
         for (supplier, manifest) in wanted {
-            self.want(now, stored, supplier, manifest, Priority::Background);
+            if self.has_room_to_prefill(stored, &manifest) {
+                self.want(now, stored, supplier, manifest, Priority::Background);
+            }
         }
+    }
+
+    /// A scan ends once the store is full, but one large group may exceed what is left.
+    fn has_room_to_prefill<W>(&self, stored: &Stored<W>, manifest: &Manifest) -> bool {
+        let is_large = manifest.bytes >= LARGE_BYTES_MIN && manifest.scope.is_valid(stored);
+        let lacked_bytes = || manifest.compare(stored, &self.staging).lacked_bytes;
+        !is_large || self.has_room_to_pull(stored, lacked_bytes(), Level::HalfReserve)
     }
 }
 

@@ -13,8 +13,9 @@ use super::collections::Arriving;
 use super::manifest::{Comparison, Manifest, Named, Outdated, Scope, Unit};
 use super::message::{Piece, PieceRequest, Shipped};
 use crate::replica::stored::Stored;
+use crate::replica::stored::budget::Level;
 use crate::replica::stored::encoding::Item;
-use crate::replica::stored::entries::Entry;
+use crate::replica::stored::entries::{Entry, Room};
 use crate::replica::stored::requests::held_up_for;
 use crate::replica::stored::view::ClusterView;
 
@@ -159,6 +160,19 @@ impl Transfers {
             source.urgent.extend(source.background.remove(at));
             self.may_have_requests = true;
         }
+    }
+
+    /// Whether the budget has room for so many bytes, besides those of all wants that have not arrived yet.
+    pub(crate) fn has_room_to_pull<W>(&self, stored: &Stored<W>, bytes: usize, level: Level) -> bool {
+        let in_flight = self.in_flight.values().filter_map(|(_, asked)| match asked {
+            super::Asked::Piece(pull) => Some(pull),
+            _ => None,
+        });
+        let begun = self.pulls.sources.values().flat_map(|source| &source.begun).chain(in_flight);
+        let queued = self.pulls.sources.values().flat_map(|source| source.urgent.iter().chain(&source.background));
+        let wants = begun.flat_map(|pull| pull.wants.values()).chain(queued);
+        let wanted_bytes: usize = wants.map(|want| want.lacked_bytes).sum();
+        stored.entries.fits_budget(Room::for_bytes(wanted_bytes + bytes), level)
     }
 
     /// Gives up wants. What they have brought stays staged.

@@ -8,6 +8,7 @@ use super::pulls::PIECE_BYTES_MAX;
 use super::*;
 use crate::replica::stored::StoreConfig;
 use crate::replica::stored::arcs::Arcs;
+use crate::replica::stored::budget::{Budget, Level};
 use crate::replica::stored::cells::Layout;
 use crate::replica::stored::collection::{Edit, encode_edits};
 use crate::replica::stored::durability::SavePolicy;
@@ -111,6 +112,21 @@ fn a_pull_ends_with_exactly_the_entries_of_the_source_whatever_the_receiver_had(
         let sent = source.stored.entries.group(0).iter().map(|entry| (entry.content().key(), entry.content().value()));
         assert!(got == sent.collect(), "seed {seed}");
     }
+}
+
+#[test]
+fn what_is_wanted_takes_room_before_it_has_arrived() {
+    let [mut source, mut receiver] = [1, 2].map(Store::new);
+    source.put(1, 1, &vec![1; 2 << 20]);
+    receiver.stored.entries.budget = Budget::of_store(4 << 20);
+    let has_room = |store: &Store| store.transfers.has_room_to_pull(&store.stored, 2 << 20, Level::WholeReserve);
+    assert!(has_room(&receiver));
+    let want = receiver.want(&source, Priority::Background);
+    assert!(!has_room(&receiver));
+    assert!(receiver.transfers.poll_request(NOW, &receiver.stored).is_some());
+    assert!(!has_room(&receiver));
+    receiver.transfers.cancel(|cancelled| cancelled == want);
+    assert!(has_room(&receiver));
 }
 
 #[test]
