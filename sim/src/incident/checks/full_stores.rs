@@ -69,12 +69,16 @@ pub(super) fn may_stay_unsettled(run: &Circumstances<'_>, last: &Snapshot) -> bo
 /// Whether a write may have lacked its replicas when a holder of its key was lost, because an earlier loss had left no room
 /// for them.
 pub(super) fn has_lost_only_holder(run: &Circumstances<'_>, key: usize, write: &Operation, until: Duration) -> bool {
-    let mut later = run.history.during(&(write.time.start..until)).iter().filter(|now| now.at > write.time.end);
-    let copied_at = later.find(|now| has_all_replicas(now)).map_or(until, |now| now.at);
-    let uncopied = write.time.start..copied_at;
-    let has_partition = run.splits_in(&uncopied).next().is_some();
-    let has_lost_holder = has_partition || !lost_nodes(run, &uncopied).is_disjoint(&holders(run, key, &uncopied));
-    has_lost_holder && has_lacked_room_before(run, &uncopied)
+    let later = run.history.during(&(write.time.start..until)).iter().filter(|now| now.at > write.time.end);
+    let copied_at = later.filter(|now| has_all_replicas(now)).map(|now| now.at);
+    let bounds = Vec::from_iter([write.time.start].into_iter().chain(copied_at).chain([until]));
+    // Each loss of a member can cost the write its replica again.
+    bounds.windows(2).any(|bounds| {
+        let uncopied = bounds[0]..bounds[1];
+        let has_partition = run.splits_in(&uncopied).next().is_some();
+        let has_lost_holder = has_partition || !lost_nodes(run, &uncopied).is_disjoint(&holders(run, key, &uncopied));
+        has_lost_holder && has_lacked_room_before(run, &uncopied)
+    })
 }
 
 /// Whether a full cluster in the default mode has had two losses by the end of a period, without all replicas in between.

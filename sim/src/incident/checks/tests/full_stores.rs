@@ -55,6 +55,15 @@ fn a_write_may_lack_its_replica_only_after_an_earlier_loss_and_only_the_loss_of_
 }
 
 #[test]
+fn a_write_may_lose_its_replica_again_after_the_cluster_has_settled() {
+    let settled = || Story::of(SMALL).fill(ALL).update(N1, "a").at(5).restart(&[N3]).at(10);
+    let read_after_crash = |story: Story| story.at(15).restart(&[N1]).at(20).read(N1, "");
+    let leaving = settled().change(&[N3], |node| node.process = Process::Leaving);
+    read_after_crash(leaving.leave(&[N3])).assert_allowed_by(Rule::StoreFull);
+    read_after_crash(settled()).assert_violates(Property::ValueSurvives);
+}
+
+#[test]
 fn a_cache_forgets_only_what_its_policy_may_evict_and_only_when_it_is_full() {
     let forgotten = |story: Story| story.put(N1, 'a').read(N1, "");
     forgotten(cache("volatile-lru", Kind::Page).fill(ALL)).assert_allowed_by(Rule::Evicted);
