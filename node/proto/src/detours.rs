@@ -99,6 +99,11 @@ impl Detours {
         }
     }
 
+    /// Notes that a packet of the node `from` came directly. That node has given up its relay, which may leave at any time.
+    pub fn hear_directly(&mut self, from: SocketAddr) {
+        self.heard.remove(&from);
+    }
+
     /// Whether this node may relay a packet of this length now.
     pub fn may_relay(&mut self, now: Instant, bytes: usize) -> bool {
         let earned = now.since(self.refilled_at).as_micros().min(1_000_000) as u64 * RELAYED_BYTES_PER_S / 1_000_000;
@@ -167,6 +172,14 @@ mod tests {
         assert_eq!(asks.of(from_ms(3_000), at(3)), None, "the link works again");
         assert_eq!(answers.of(from_ms(3_001), at(1)), None);
         assert!(asks.is_empty() && answers.is_empty());
+    }
+
+    #[test]
+    fn a_node_that_is_asked_directly_again_answers_directly_at_once() {
+        let mut detours = Detours::default();
+        detours.hear(from_ms(0), at(3), Detour { relay: at(2), is_answer: false });
+        detours.hear_directly(at(3));
+        assert_eq!(detours.of(from_ms(1), at(3)), None);
     }
 
     #[test]

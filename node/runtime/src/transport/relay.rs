@@ -125,6 +125,12 @@ impl Relay {
         }))
     }
 
+    pub(crate) fn note_direct_packet(&self, from: SocketAddr) {
+        if self.is_active.load(Ordering::Relaxed) {
+            self.detours.lock().hear_directly(canonical(from));
+        }
+    }
+
     /// Handles a relayed packet that has arrived: passes it on, or keeps it for quinn. Returns whether a member has sealed it.
     pub(crate) fn receive(&self, socket: &dyn AsyncUdpSocket, relay: SocketAddr, datagram: &[u8]) -> bool {
         let Some((header, packet)) = self.envelopes.open(datagram) else { return false };

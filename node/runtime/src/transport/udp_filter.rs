@@ -181,6 +181,9 @@ impl UdpFilter {
                     if self.class == Class::Calls {
                         self.closed_ports.note_received(from, datagram);
                     }
+                    if let Some(relay) = &self.relay {
+                        relay.note_direct_packet(from);
+                    }
                     wanted = true;
                 }
                 Kind::UnknownConnection => {
