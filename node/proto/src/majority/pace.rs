@@ -171,7 +171,10 @@ impl Majority {
             return Some(self.polled_at + pause);
         }
         let is_listed = !self.is_unlisted(self.process_id);
-        let waits_since = wanted_since.or((is_listed != view.owns(self.me)).then_some(stirred_at))?;
+        // The leader polls after each change. If it does not reach this node, the others may have gone on to another epoch.
+        let is_passed_over = self.polled_at.max(self.pace.polled_by_other_at) < stirred_at;
+        let needs_news = is_passed_over || is_listed != view.owns(self.me);
+        let waits_since = wanted_since.or(needs_news.then_some(stirred_at))?;
         Some(self.turn_at(waits_since, view).max(self.polled_at + pause.max(RETRY_AFTER)))
     }
 }
