@@ -20,6 +20,9 @@ use crate::replica::transfer::WantId;
 /// How long an owner waits for reports that it can do without. With them, it also keeps the writes that were open.
 const REPORTED_WITHIN: Duration = Duration::from_secs(2);
 
+/// For so long, all arcs wait for a missing report, because it is cheaper to judge them together. Later, only those of its sender do.
+const JUDGED_TOGETHER_FOR: Duration = Duration::from_millis(300);
+
 const PROGRESS_EVERY: Duration = Duration::from_secs(1);
 
 /// About how many entries one turn looks at. It sends a message to each holder, so it grows with these.
@@ -184,8 +187,11 @@ impl<W> Epochs<W> {
 
         let overdue_at = claims.began + REPORTED_WITHIN;
         let is_expected = |process: Instance| is_present(process) && Some(process.life) != self.chosen.lists.silent();
-        if now < overdue_at && listed().any(|process| is_expected(process) && unheard.contains(&process.node)) {
-            claims.reconsider_at = Some(overdue_at);
+        let is_late = |process: &Instance| now < overdue_at && is_expected(*process) && unheard.contains(&process.node);
+        let late: OrderedSet<Instance> = listed().filter(is_late).collect();
+        let judged_apart_at = claims.began + JUDGED_TOGETHER_FOR;
+        if !late.is_empty() && now < judged_apart_at {
+            claims.reconsider_at = Some(judged_apart_at);
             return;
         }
         let is_vouched = |owner: u64| witnesses.iter().any(|witness| witness.vouches_for(owner, &self.lineage.known));
@@ -197,6 +203,7 @@ impl<W> Epochs<W> {
             lists: &self.chosen.lists,
             witnesses,
             unheard,
+            late,
             is_overdue: now >= overdue_at,
             lineage: &self.lineage.known,
             awaits_files: stored.durability.policy != SavePolicy::Never,

@@ -53,7 +53,9 @@ pub(super) struct Inquiry<'a> {
     pub(super) witnesses: Vec<Witness<'a>>,
     /// The present members that may have values, and have not reported.
     pub(super) unheard: OrderedSet<NodeId>,
-    /// Whether those have had their time.
+    /// The listed processes among them that still get time. Their reports keep the writes that were open.
+    pub(super) late: OrderedSet<Instance>,
+    /// Whether all have had their time.
     pub(super) is_overdue: bool,
     pub(super) lineage: &'a Lineage,
     /// Whether the owner saves. A holder without its files may then still get them.
@@ -88,6 +90,8 @@ enum Fate {
     },
     /// It is back from a refused reset, with its entries and without their positions.
     Unstamped,
+    /// The arcs that it has held wait for a report that is late.
+    Late,
     Unheard,
     Absent,
 }
@@ -127,6 +131,8 @@ pub(super) struct Evidence {
     before_lists: Option<(Epoch, Verdict)>,
     /// Whether better leftovers may still be reported.
     awaits_leftovers: bool,
+    /// Whether a listed process is late. It may have a higher stamp, which needs no absent holder.
+    awaits_report: bool,
 }
 
 impl Inquiry<'_> {
@@ -134,7 +140,11 @@ impl Inquiry<'_> {
         let process = owner.process.life;
         if let Some(witness) = self.witnesses.iter().find(|witness| witness.vouches_for(process, self.lineage)) {
             let bound_to = witness.bonds(self.now).map(|(owner, _)| owner).collect();
-            Fate::Vouched { bound_to, by_files: witness.inherited_from(process) }
+            let by_files = witness.inherited_from(process);
+            // Any late report may show that these files are a snapshot.
+            if by_files.is_some() && !self.late.is_empty() { Fate::Late } else { Fate::Vouched { bound_to, by_files } }
+        } else if self.late.contains(&owner.process) {
+            Fate::Late
         } else if let Some(witness) = self.witnesses.iter().find(|witness| witness.report.directory == owner.directory)
         {
             if witness.has_undone_reset {
@@ -158,6 +168,9 @@ impl Inquiry<'_> {
 
     /// Whether every possible set of holders has one that proves its arcs. That is usual after a single crash.
     fn proves_all(&self, list: &List, fates: &[Fate]) -> bool {
+        if fates.contains(&Fate::Late) {
+            return false;
+        }
         let trusts_files = self.is_overdue || !fates.contains(&Fate::Unheard);
         let owners = || list.owners.iter().zip(fates).filter(|(owner, _)| owner.weight > 0);
         let holders = owners().count().min(usize::from(list.copies) + 1);
@@ -199,6 +212,7 @@ impl Inquiry<'_> {
             doubted: self.lists.earlier().filter_map(|list| self.doubt(ring, list)).collect(),
             before_lists,
             awaits_leftovers: !self.unheard.is_empty() && !self.is_overdue,
+            awaits_report: !self.late.is_empty(),
         }
     }
 }
@@ -236,7 +250,7 @@ impl Doubted {
         match fate {
             Fate::Vouched { .. } => false,
             Fate::Returned { has_files } => !has_files || are_old,
-            Fate::Unstamped | Fate::Unheard | Fate::Absent => true,
+            Fate::Unstamped | Fate::Late | Fate::Unheard | Fate::Absent => true,
         }
     }
 
@@ -271,7 +285,9 @@ impl Doubted {
         let has_any = |is_it: &dyn Fn(&Fate) -> bool| holders.iter().any(|place| is_it(&self.fates[*place]));
         // Files could be a snapshot, so a holder that is about to report gets its time.
         let trusts_files = self.is_overdue || !has_any(&|fate| *fate == Fate::Unheard);
-        if has_any(&|fate| fate.proves_arcs_of(owner, trusts_files)) {
+        if has_any(&|fate| *fate == Fate::Late) {
+            Verdict::Pending
+        } else if has_any(&|fate| fate.proves_arcs_of(owner, trusts_files)) {
             Verdict::Proven
         } else if has_any(&|fate| matches!(fate, Fate::Vouched { .. } | Fate::Unheard)) {
             Verdict::Pending
@@ -304,6 +320,7 @@ impl Evidence {
             let verdicts = open.map(|(doubted, owners)| doubted.verdict(&doubted.holders_among(owners.of(at)), stamp));
             match verdicts.chain(before_lists).max().unwrap_or(Verdict::Proven) {
                 Verdict::MayHaveLost if self.awaits_leftovers => Verdict::Pending,
+                Verdict::Missing if self.awaits_report => Verdict::Pending,
                 verdict => verdict,
             }
         };
@@ -410,6 +427,7 @@ mod tests {
             lists: &lists,
             witnesses,
             unheard: [].into(),
+            late: [].into(),
             is_overdue: true,
             lineage,
             awaits_files: true,
@@ -464,6 +482,22 @@ mod tests {
         let bound = [Report { bound_ms: [(1, 500)].into(), ..report(2, 2) }];
         assert_eq!(verdict(&bound, |_| ()), Verdict::Pending);
         assert_eq!(verdict(&bound, |inquiry| inquiry.now = Instant::from_millis(500)), Verdict::Proven);
+    }
+
+    #[test]
+    fn a_late_report_holds_up_only_the_arcs_that_its_sender_has_held() {
+        let held = List { epoch: 2, copies: 1, owners: Vec::from_iter((1..=4).map(owner)) };
+        let ring = Ring::build(Placement { arcs_log2: 8 }, held.ring_members());
+        let reports = [report(1, 1), report(2, 2), report(3, 3)];
+        let evidence = inquire_about(held, &ring, &reports, &Lineage::default(), |inquiry| {
+            inquiry.unheard = [id(4)].into();
+            inquiry.late = [owner(4).process].into();
+            inquiry.is_overdue = false;
+        });
+        for arc in (0..256).map(|arc| KeyHash(arc << 56)) {
+            let has_held = ring.owners(arc, 2).iter().any(|holder| holder.id == id(4));
+            assert_eq!(evidence.verdict(arc, 2), if has_held { Verdict::Pending } else { Verdict::Proven });
+        }
     }
 
     #[test]
