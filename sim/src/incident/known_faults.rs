@@ -29,7 +29,7 @@ known_faults! {
     LateVolumesHideTheirStandIns,
     StandInsMeetAMemberThatRemembers,
     ReturnToAVolumeDelaysRequests,
-    HostVanishesAsItGivesUpItsKeys,
+    HolderStartsBesideSilentSeeds,
     StartBesideABlockedLinkDelaysRequests,
     MovingPartitionMakesTwoOwners,
     MovingPartitionOverlapsAShard,

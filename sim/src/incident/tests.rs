@@ -8,6 +8,7 @@ mod addresses;
 mod clusters;
 mod drift;
 mod ejection;
+mod failover;
 mod founding;
 mod known_faults;
 mod room;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::circumstances::{Circumstances, Phase};
+use super::circumstances::Circumstances;
 use super::full_stores;
 use super::loss_rules::Case;
 use crate::incident::findings::{Breach, Property, Subject};
@@ -132,9 +132,7 @@ impl Inquiry<'_> {
             Property::RunsOnce if self.has_partition_moved() && !self.run.settings.drift_in(LEASE).is_zero() => {
                 Some(KnownFault::MovingPartitionOverlapsAShard)
             }
-            Property::Serves if self.has_host_vanished_between_epochs() => {
-                Some(KnownFault::HostVanishesAsItGivesUpItsKeys)
-            }
+            Property::Serves if self.has_holder_awaited_seeds() => Some(KnownFault::HolderStartsBesideSilentSeeds),
             Property::Serves if self.has_started_beside_blocked_link() => {
                 Some(KnownFault::StartBesideABlockedLinkDelaysRequests)
             }
@@ -178,35 +176,14 @@ impl Inquiry<'_> {
         snapshots.last().is_some_and(|now| now.nodes_with(|node| node.process.exists()).iter().any(was_down))
     }
 
-    /// Whether an operation has waited for a node that fell silent while the owners were changing. The next epoch waits for
-    /// all listed processes.
-    fn has_host_vanished_between_epochs(&self) -> bool {
-        let Some(operation) = self.operation().filter(|operation| operation.outcome != Outcome::Full) else {
+    /// Whether an operation has timed out while a node with data files was still waiting for its seeds.
+    fn has_holder_awaited_seeds(&self) -> bool {
+        let Some(operation) = self.operation().filter(|operation| operation.outcome == Outcome::Unknown) else {
             return false;
         };
-        let recently = operation.time.start.saturating_sub(LEASE)..operation.time.end;
-        let phases = &self.run.phases;
-        let mut changes = phases.iter().zip(&phases[1..]).filter(|(_, after)| recently.contains(&after.period.start));
-        changes.any(|(before, after)| {
-            let since_silence = after.period.start..operation.time.end;
-            let are_changing = self.were_owners_changing(after.period.start)
-                || self.has_node_started(&since_silence)
-                || are_several_silent(after);
-            has_fallen_silent(before, after) && are_changing
-        })
-    }
-
-    fn were_owners_changing(&self, at: Duration) -> bool {
-        let just_before = at.saturating_sub(LEASE)..at;
-        let drains = self
-            .run
-            .history
-            .steps
-            .iter()
-            .filter(|step| ["cordon", "leave", "power-cut"].iter().any(|verb| step.text.starts_with(verb)));
-        let has_drained = drains.flat_map(|step| &step.periods).any(|period| just_before.contains(&period.start));
-        let mut changes = self.run.phases.iter().skip(1).map(|phase| phase.period.start);
-        has_drained || changes.any(|changed| just_before.contains(&changed))
+        let mut nodes = self.run.around(&operation.time).iter().flat_map(|now| &now.nodes);
+        let awaits_seeds = |node: &NodeState| node.has_vote && node.reason.as_deref() == Some("seeds_silent");
+        self.run.settings.saves && nodes.any(awaits_seeds)
     }
 }
 
@@ -214,20 +191,6 @@ impl Inquiry<'_> {
 fn has_interim_count(run: &Circumstances<'_>, case: &Case<'_>) -> bool {
     let is_interim = |write: &Operation| write.may_have_written() && run.has_interim_cluster(&write.time);
     matches!(case.kind, Kind::Counter | Kind::Stock) && run.operations_of(case.key).any(|(_, write)| is_interim(write))
-}
-
-/// The failover of one of them changes the owners, while the other one is not declared dead yet.
-fn are_several_silent(phase: &Phase) -> bool {
-    let unreached = phase.nodes.iter().map(|(_, links)| links.without_gossip.len());
-    let of_cut_nodes = Vec::from_iter(unreached.filter(|peers| *peers > 0));
-    of_cut_nodes.len() > 1 && of_cut_nodes.iter().all(|peers| *peers > 1)
-}
-
-fn has_fallen_silent(before: &Phase, after: &Phase) -> bool {
-    before.nodes.iter().zip(&after.nodes).any(|((was, links_before), (is, links))| {
-        let has_stopped = was != is && matches!(is, Process::Crashed | Process::Paused);
-        has_stopped || !links.without_gossip.is_subset(&links_before.without_gossip)
-    })
 }
 
 /// Clocks.

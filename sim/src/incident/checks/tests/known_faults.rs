@@ -1,7 +1,7 @@
 //! A known fault explains a violation only under the circumstances of its cause. `disks` has those of late volumes.
 
 use super::*;
-use crate::incident::history::{Process, Task};
+use crate::incident::history::{NodeState, Process, Task};
 
 #[test]
 fn two_owners_are_known_only_after_a_partition_has_moved() {
@@ -45,17 +45,17 @@ fn a_refused_call_is_known_only_if_a_clock_has_drifted_by_its_deadline() {
 }
 
 #[test]
-fn a_wait_for_all_keys_is_known_only_if_a_host_vanishes_while_the_owners_change() {
-    let wait = |story: Story| story.at(10).crash(&[N3]).time_out(N1);
-    wait(Story::of(MAJORITY).at(9).step("cordon n3", &[N3])).assert_shows(KnownFault::HostVanishesAsItGivesUpItsKeys);
-    wait(Story::of(MAJORITY)).assert_is_new(Property::Serves);
-
-    let joining = Story::of(&format!("{MAJORITY} ; nodes 1 spare")).at(10).crash(&[N3]).at(11).start(&[N4]);
-    joining.time_out(N1).assert_shows(KnownFault::HostVanishesAsItGivesUpItsKeys);
-
-    let cut = |side| Story::of("nodes 5 ; options --expect 5 --majority").at(10).cut(side).time_out(N1);
-    cut(&[N3, N4]).assert_shows(KnownFault::HostVanishesAsItGivesUpItsKeys);
-    cut(&[N3]).assert_is_new(Property::Serves);
+fn a_timeout_beside_a_starting_node_is_known_only_if_that_has_files_and_awaits_its_seeds() {
+    let wait = |plan, reason: &'static str| {
+        let starts = |node: &mut NodeState| {
+            node.has_vote = true;
+            node.reason = Some(reason.into());
+        };
+        Story::of(plan).at(10).change(&[N3], starts).time_out(N1)
+    };
+    wait(SYNCED, "seeds_silent").assert_shows(KnownFault::HolderStartsBesideSilentSeeds);
+    wait(SYNCED, "loading").assert_is_new(Property::Serves);
+    wait(MAJORITY, "seeds_silent").assert_is_new(Property::Serves);
 }
 
 #[test]

@@ -1,0 +1,19 @@
+//! A fault delays only the requests that depend on the faulty node.
+
+use super::*;
+
+#[test]
+fn a_host_that_vanishes_between_epochs_delays_only_its_own_keys() {
+    passes("mended/host-vanishes-after-a-cordon", "");
+}
+
+#[test]
+fn an_owner_that_the_leader_cannot_reach_asks_for_the_next_epoch() {
+    let plan = std::fs::read_to_string("plans/mended/leader-cannot-reach-an-owner.plan").unwrap();
+    assert_eq!(Incident::run(&Script::parse(&plan).unwrap(), 4).verdict(), Verdict::Clean);
+}
+
+#[test]
+fn no_request_fails_if_a_former_relay_leaves() {
+    passes("mended/relay-leaves-after-a-cut", "expect failed<=0");
+}
