@@ -37,6 +37,9 @@ fn messages_with_manifests_keep_their_bytes() {
     assert_golden(Request::Compare { time: 2, manifests: vec![manifest()] }, &[&[5, 2, 1], MANIFEST].concat());
     let findings = vec![Finding::Lacks([Unit::Bucket(4)].into()), Finding::Pulls, Finding::Later];
     assert_golden(Compared { time: 2, findings }, &[2, 3, 0, 1, 0, 4, 1, 2]);
+    let no_room =
+        Finding::HasNoRoom { lacked: [Unit::Bucket(4), Unit::Large(9)].into(), absent: [Unit::Large(9)].into() };
+    assert_golden(no_room, &[3, 2, 0, 4, 1, 9, 1, 1, 9]);
     assert_eq!(prepend_manifests(&[manifest()], vec![7]), [&[65, 1], MANIFEST, &[7]].concat());
 }
 

@@ -69,6 +69,7 @@ mod retired;
 mod siblings;
 mod starting;
 mod store_tree;
+mod unfitting;
 mod vacancy;
 mod window;
 

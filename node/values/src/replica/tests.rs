@@ -113,6 +113,7 @@ struct Cluster {
     forgets_the_dead: bool,
     /// Whether stores use manifests, and values are long enough for them.
     has_transfers: bool,
+    shares_room: bool,
     log: Vec<String>,
     faults: Vec<String>,
 }
@@ -136,6 +137,7 @@ impl Cluster {
             is_over: false,
             forgets_the_dead: false,
             has_transfers: false,
+            shares_room: false,
             log: Vec::new(),
             faults: Vec::new(),
         };
@@ -193,6 +195,7 @@ impl Cluster {
         let mut view = ClusterView::from(StoreView { ring, owned, others: others.collect(), down, retaken });
         for other in view.others.values_mut() {
             other.has_transfers = self.has_transfers;
+            other.shares_room = self.shares_room;
         }
         if let Some(store) = &mut self.nodes[index].store {
             store.follow(self.now, view);

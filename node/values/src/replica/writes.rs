@@ -180,7 +180,7 @@ impl<W> Replica<W> {
             Mode::Epochs(epochs, _) => epochs.copy(&mut self.stored, key_hash, change.key, edits),
             Mode::Moving(moving) => {
                 self.stored.durability.next_step();
-                moving.copy(now, key_hash, change, options.copies, options.awaits_copies);
+                moving.copy(now, &self.stored, key_hash, change, options);
             }
         }
     }

@@ -19,7 +19,7 @@ use crate::replica::stored::{Stored, VersionRef};
 use crate::replica::transfer::{Comparison, INLINE_BYTES_MAX, Manifest, Named, Priority, Unit, WantId};
 
 /// A holder that lacks more of one group pulls it in pieces. Its owner asks again after a pause.
-const PUSHED_BYTES_MAX: usize = 1 << 20;
+pub(super) const PUSHED_BYTES_MAX: usize = 1 << 20;
 const PAUSE_FOR_PULL: Duration = Duration::from_millis(500);
 /// A comparison waits while its holder has so many, or repairs, in flight. Calls queue behind their CPU time.
 const IN_FLIGHT_MAX: u8 = 2;
@@ -42,6 +42,12 @@ pub(crate) enum Finding {
     Pulls,
     /// Its disk is behind, or it has another ring.
     Later,
+    /// Like `Lacks`, but it has no room to pull them. Since 0.1.7, and only for owners that share room.
+    HasNoRoom {
+        lacked: OrderedSet<Unit>,
+        /// The units of single entries of which it has no version at all.
+        absent: OrderedSet<Unit>,
+    },
 }
 
 /// How far an owner is with the comparisons of one holder.
@@ -160,11 +166,22 @@ impl<W> Moving<W> {
         for (group, entries) in sent.groups.iter().zip(&sent.compared) {
             let peer = self.peers.get_mut(&sent.to).expect("answers of former peers are dropped");
             peer.comparisons.in_flight.remove(group);
-            match findings.next().unwrap_or(Finding::Later) {
-                Finding::Lacks(units) => {
+            let finding = findings.next().unwrap_or(Finding::Later);
+            if finding != Finding::Later {
+                for (_, version) in entries {
+                    peer.unfitting.remove(&version.key);
+                }
+            }
+            match finding {
+                Finding::Lacks(lacked) => {
                     peer.push_compared(*group);
-                    for (_, version) in entries.iter().filter(|(unit, _)| !units.contains(unit)) {
-                        self.note_confirmed(now, stored, *version, sent.peer);
+                    self.note_matched(now, stored, sent, entries, &lacked);
+                }
+                Finding::HasNoRoom { lacked, absent } => {
+                    peer.push_compared(*group);
+                    self.note_matched(now, stored, sent, entries, &lacked);
+                    for (_, version) in entries.iter().filter(|(unit, _)| absent.contains(unit)) {
+                        self.note_no_room(now, stored, sent.to, *version);
                     }
                 }
                 Finding::Pulls => self.checks.add(now + PAUSE_FOR_PULL, *group),
@@ -173,6 +190,19 @@ impl<W> Moving<W> {
                     peer.comparisons.paused_until = now + RETRY_AFTER;
                 }
             }
+        }
+    }
+
+    fn note_matched(
+        &mut self,
+        now: Instant,
+        stored: &mut Stored<W>,
+        sent: &Sent,
+        entries: &ComparedEntries,
+        lacked: &OrderedSet<Unit>,
+    ) {
+        for (_, version) in entries.iter().filter(|(unit, _)| !lacked.contains(unit)) {
+            self.note_confirmed(now, stored, *version, sent.peer);
         }
     }
 
@@ -223,8 +253,9 @@ impl<W> Moving<W> {
         }
         let Comparison { matched, lacked, lacked_bytes, .. } = self.compare_whole_families(now, stored, &manifest);
         // Pulled entries would stay in memory even if the store refuses them.
-        let fits = || self.transfers.has_room_to_pull(stored, lacked_bytes, Level::WholeReserve);
-        if pull.is_none() && lacked_bytes > PUSHED_BYTES_MAX && fits() {
+        let is_long = lacked_bytes > PUSHED_BYTES_MAX;
+        let lacks_room = is_long && !self.transfers.has_room_to_pull(stored, lacked_bytes, Level::WholeReserve);
+        if pull.is_none() && is_long && !lacks_room {
             let want = self.transfers.want(now, stored, from, manifest, Priority::Background);
             self.pulled_repairs.0.insert((from.node, group), Some(want));
             return Finding::Pulls;
@@ -232,10 +263,14 @@ impl<W> Moving<W> {
         self.pulled_repairs.0.remove(&(from.node, group));
         // The cells may also have entries that this node need not keep.
         self.checks.add(now + RETRY_AFTER, group);
-        match self.merge_named(now, stored, &matched, source) {
-            Ok(()) => Finding::Lacks(lacked),
-            Err(_) => Finding::Lacks(manifest.units.into_keys().collect()),
+        let has_refused = self.merge_named(now, stored, &matched, source).is_err();
+        let lacked = if has_refused { manifest.units.keys().copied().collect() } else { lacked };
+        let owner_shares_room = self.peers.of_process(from).is_some_and(|owner| owner.shares_room);
+        if (lacks_room || has_refused) && owner_shares_room {
+            self.outages.note_refused(from.node);
+            return Finding::HasNoRoom { lacked, absent: manifest.absent_values(stored) };
         }
+        Finding::Lacks(lacked)
     }
 
     /// First drops the staged entries that copies have overtaken, and those with a sibling that the owner has to send.

@@ -17,6 +17,7 @@ use super::requests::{RETRY_AFTER, Sent};
 use super::siblings::{Cause, siblings_of};
 use super::vacancy::Vacancy;
 use super::{MESSAGE_BYTES, Moving};
+use crate::replica::WriteOptions;
 use crate::replica::stored::budget::Level;
 use crate::replica::stored::encoding::{Item, bytes_of, encode};
 use crate::replica::stored::entries::{Base, COPIES_MAX, Entry, KeyValue, Merged, PeerId, Room};
@@ -120,11 +121,20 @@ impl<W> Pending<W> {
 
 impl<W> Moving<W> {
     /// Sends a change of this node to the nodes that should have copies.
-    pub(crate) fn copy(&mut self, now: Instant, key_hash: KeyHash, change: VersionRef, copies: u8, is_awaited: bool) {
-        let holders = self.holders(key_hash, copies);
+    pub(crate) fn copy(
+        &mut self,
+        now: Instant,
+        stored: &Stored<W>,
+        key_hash: KeyHash,
+        change: VersionRef,
+        options: WriteOptions,
+    ) {
+        let WriteOptions { copies, awaits_copies: is_awaited, .. } = options;
+        let mut holders = self.holders(key_hash, copies);
         if !holders.is_empty() {
             self.conflicts.note_own_write(change);
         }
+        self.retain_with_room(now, stored, change, &mut holders);
         for node in &holders {
             self.queue_change(*node, change);
         }
@@ -460,7 +470,9 @@ impl<W> Moving<W> {
         'message: while bytes < MESSAGE_BYTES
             && let Some(group) = self.peers.get_mut(&node)?.pop_repair()
         {
-            for entry in self.entries_to_repair(stored, &self.peers[&node], group) {
+            let mut lacked = self.entries_to_repair(stored, &self.peers[&node], group);
+            lacked.retain(|entry| !self.peers[&node].has_no_room_for(stored, entry));
+            for entry in lacked {
                 if !items.is_empty() && bytes + bytes_of(entry) > self.config.message_bytes_max {
                     self.peers.get_mut(&node)?.push_compared(group);
                     break 'message;
@@ -576,10 +588,9 @@ impl<W> Moving<W> {
                 // Until the later version has its copies, the earlier one is not dropped.
                 Ok(Merged::Older)
                     if !is_mine
-                        || stored
-                            .entries
-                            .find(key_hash, item.key.0)
-                            .is_none_or(|later| self.replication_for(from.node, later) != Replication::Pending) =>
+                        || stored.entries.find(key_hash, item.key.0).is_none_or(|later| {
+                            self.replication_for(stored, from.node, later) != Replication::Pending
+                        }) =>
                 {
                     // The sender may drop the version that further edits would apply to.
                     let key = stored.entries.key_number(item.key.0);
@@ -610,7 +621,7 @@ impl<W> Moving<W> {
     }
 
     /// Whether a node that has an entry of this owner, and is no holder, still has to keep it.
-    pub(super) fn replication_for(&self, keeper: NodeId, entry: &Entry) -> Replication {
+    pub(super) fn replication_for(&self, stored: &Stored<W>, keeper: NodeId, entry: &Entry) -> Replication {
         let holders = self.holders(entry.place(), entry.copies());
         let holders = holders.iter().map(|node| &self.peers[node]);
         let mut lacking = holders.filter(|holder| !entry.is_at(holder.id)).peekable();
@@ -618,7 +629,8 @@ impl<W> Moving<W> {
             return Replication::Complete;
         }
         let stops = self.peers.get(&keeper).is_some_and(|keeper| keeper.stops);
-        let is_hopeless = stops && lacking.all(|holder| holder.shortage.lacks_replicas());
+        let is_full = |holder: &Peer| holder.shortage.lacks_replicas() || holder.has_no_room_for(stored, entry);
+        let is_hopeless = stops && lacking.all(is_full);
         if is_hopeless { Replication::GivenUp } else { Replication::Pending }
     }
 
@@ -636,6 +648,7 @@ impl<W> Moving<W> {
             stored.note_moved(held.map(bytes_of).sum());
         }
         stored.entries.prefetch_by_number(sent.entries.iter().map(|entry| (entry.group.into(), entry.key)));
+        self.note_taken(sent, refused);
         let mut unneeded = Vec::new();
         for (entry, number) in sent.entries.iter().zip(0..) {
             if refused.binary_search(&number).is_ok() {

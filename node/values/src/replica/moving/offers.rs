@@ -216,7 +216,7 @@ impl<W> Moving<W> {
             };
             let Some(entry) = stored.entries.get_by_number(group.into(), key) else { continue };
             let holders = self.holders(key_hash, entry.copies());
-            let replication = self.replication_for(from.node, entry);
+            let replication = self.replication_for(stored, from.node, entry);
             // The answer to a copy that is on its way would say that the process has the entry, after it was told to drop it.
             // The copy of a sibling would arrive alone.
             let is_sent = in_flight.contains(&Family::of(entry));

@@ -148,6 +148,8 @@ pub(super) struct Peer {
     /// The groups with entries that it should have and may not have.
     pub(super) repairs: OrderedSet<u16>,
     pub(super) comparisons: Comparisons,
+    /// The numbers of the keys whose long values it lacks, and has no room for.
+    pub(super) unfitting: OrderedSet<u64>,
     pub(super) shortage: Shortage,
     /// The groups with entries that it owns, and that this node has to offer.
     pub(super) offers: OrderedSet<u16>,
@@ -189,6 +191,7 @@ impl Peer {
             takes_patches: false,
             has_transfers: false,
             shares_room: false,
+            unfitting: OrderedSet::new(),
             has_earlier_values: false,
             seniority: Seniority::Unknown,
             claims: PeerClaims::default(),

@@ -37,6 +37,8 @@ impl Peers {
             peer.has_transfers = other.has_transfers;
             peer.shares_room = other.shares_room;
             peer.stops = other.stops;
+            // With another ring, other owners may send it these values.
+            peer.unfitting.clear();
         }
         returned
     }

@@ -159,3 +159,40 @@ fn a_deleted_value_does_not_wait_long_for_siblings_that_have_to_stay() {
     assert!(accounts.store(accounts.third).get(now, key_hash(0), b"c").is_none());
     assert_eq!(accounts.keys_at_third(), 2);
 }
+
+#[test]
+fn a_long_value_is_not_sent_to_a_holder_until_that_has_room_for_it() {
+    const LONG: usize = 2 << 20;
+    let mut accounts = Accounts::new();
+    let Accounts { owner, holder, third, .. } = accounts;
+    accounts.cluster.has_transfers = true;
+    accounts.cluster.shares_room = true;
+    let write = |accounts: &mut Accounts, byte| {
+        let now = accounts.cluster.now;
+        let options = WriteOptions { copies: 1, awaits_copies: true, ..WriteOptions::default() };
+        accounts.store(owner).put(now, key_hash(0), KeyValue::new(b"long", &vec![byte; LONG]), options).unwrap();
+        accounts.cluster.pump(owner);
+    };
+    let sends_nothing_long = |accounts: &Accounts| {
+        let is_long = |message: &Message| matches!(message, Message::Request(_, body) if body.len() > LONG);
+        assert!(!accounts.cluster.mail.iter().any(|(.., message)| is_long(message)));
+    };
+    write(&mut accounts, 1);
+    accounts.cluster.deliver_all();
+    accounts.store(third).set_budget(Budget::of_store(LONG / 2));
+    accounts.cluster.nodes[holder].store = None;
+    for node in [owner, third] {
+        accounts.cluster.give_up(node, holder);
+    }
+    accounts.exchange_and_check(sends_nothing_long);
+    assert_eq!(accounts.keys_at_third(), 3, "its short siblings fit");
+
+    write(&mut accounts, 2);
+    sends_nothing_long(&accounts);
+    assert_eq!(accounts.store(owner).mode.moving().unwrap().awaited_changes(), 0);
+
+    accounts.store(third).set_budget(Budget::of_store(4 * LONG));
+    accounts.exchange_and_check(|_| {});
+    let now = accounts.cluster.now;
+    assert_eq!(accounts.store(third).get(now, key_hash(0), b"long").unwrap().content().value()[0], 2);
+}

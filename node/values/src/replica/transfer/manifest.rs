@@ -177,6 +177,12 @@ impl Transfers {
 }
 
 impl Manifest {
+    /// The units of single entries whose keys a store does not have.
+    pub(crate) fn absent_values<W>(&self, stored: &Stored<W>) -> OrderedSet<Unit> {
+        let held: OrderedSet<u64> = self.scope.entries(stored).map(hash_of_key).collect();
+        self.units.keys().copied().filter(|unit| matches!(unit, Unit::Large(hash) if !held.contains(hash))).collect()
+    }
+
     /// The scope has to be valid.
     pub(crate) fn compare<W>(&self, stored: &Stored<W>, staging: &Staging) -> Comparison {
         let scope = &self.scope;
