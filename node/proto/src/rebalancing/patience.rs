@@ -12,6 +12,9 @@ const IDLE_MAX: Duration = Duration::from_secs(5);
 const ASKS_AFTER: Duration = Duration::from_secs(2);
 /// Bytes that free none of its values for this long are retries or other moves, which must not keep the node for ever.
 const FRUITLESS_MAX: Duration = Duration::from_secs(900);
+/// An owner of 0.1.6 never gives up on a full holder, and each of its retries may move a few bytes. So many answers that show a
+/// standstill, without a value freed in between, tell that from a transfer.
+const STANDSTILLS_MAX: u32 = 12;
 
 /// The wait of one leaving node.
 #[derive(Debug)]
@@ -19,11 +22,12 @@ pub struct Patience {
     leftovers: usize,
     freed_at: Instant,
     until: Instant,
+    standstills: u32,
 }
 
 impl Patience {
     pub fn new(now: Instant) -> Self {
-        Self { leftovers: usize::MAX, freed_at: now, until: now + IDLE_MAX }
+        Self { leftovers: usize::MAX, freed_at: now, until: now + IDLE_MAX, standstills: 0 }
     }
 
     /// Notes how many entries or groups the node still keeps for others. Each epoch counts them again, so there a rise is progress too.
@@ -41,12 +45,18 @@ impl Patience {
         }
     }
 
+    /// Notes what the other members have said of their progress, if one of them may retry for ever.
+    pub fn note_answer_beside_retries(&mut self, progress: Option<Rebalancing>) {
+        let idle = progress.and_then(|progress| progress.idle_s).map(Duration::from_secs);
+        self.standstills += u32::from(idle.is_some_and(|idle| idle >= ASKS_AFTER));
+    }
+
     pub fn should_ask_others(&self, now: Instant) -> bool {
         now + IDLE_MAX >= self.until + ASKS_AFTER
     }
 
     pub fn is_over(&self, now: Instant) -> bool {
-        now >= self.until.min(self.freed_at + FRUITLESS_MAX)
+        now >= self.until.min(self.freed_at + FRUITLESS_MAX) || self.standstills >= STANDSTILLS_MAX
     }
 }
 
@@ -73,6 +83,22 @@ mod tests {
         assert_eq!(gives_up_at(0, 0), Some(5));
         assert_eq!(gives_up_at(2_000, 0), Some(2_005));
         assert_eq!(gives_up_at(0, 120), Some(125));
+    }
+
+    #[test]
+    fn beside_an_owner_that_retries_for_ever_only_steady_progress_keeps_a_node() {
+        let gives_up_at = |moves_every_s: u64| {
+            let mut patience = Patience::new(Instant::from_millis(0));
+            (0..10_000_u64).find(|&second| {
+                let now = Instant::from_millis(second * 1_000);
+                let progress = Some(Rebalancing { idle_s: Some(second % moves_every_s), ..Rebalancing::default() });
+                patience.note_progress(now, progress);
+                patience.note_answer_beside_retries(progress);
+                patience.is_over(now)
+            })
+        };
+        assert_eq!(gives_up_at(5), Some(19));
+        assert_eq!(gives_up_at(2), Some(900));
     }
 
     #[test]

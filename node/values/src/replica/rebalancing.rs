@@ -27,6 +27,10 @@ impl<W> Replica<W> {
         self.mode.transfers_mut().note_write(bytes, took);
     }
 
+    pub(crate) fn has_member_without_shared_room(&self) -> bool {
+        self.stored.view.as_ref().is_some_and(|view| !view.shares_room())
+    }
+
     pub(crate) fn transfer_progress(&self) -> TransferProgress {
         TransferProgress { moved_bytes: self.stored.moved_bytes, prefill: self.mode.transfers().prefill_progress() }
     }

@@ -61,6 +61,9 @@ async fn await_takeover(host: &Host, store: &Store) -> bool {
         if now >= ask_at && patience.should_ask_others(now) {
             let progress = host.ask_about_rebalancing().await;
             patience.note_progress(clock.now(), progress);
+            if store.with(Replica::has_member_without_shared_room).unwrap_or(false) {
+                patience.note_answer_beside_retries(progress);
+            }
             ask_at = clock.now() + ASK_EVERY;
         }
         clock.wait_until(now + POLL_EVERY).await;
