@@ -18,9 +18,8 @@ use swimring_runtime::calls::CallResponse;
 use swimring_runtime::telemetry::metrics;
 use swimring_values::kv::{FULL, MAY_BE_MISSING, get_within, needed_bytes};
 use swimring_values::store::Store;
-use swimring_values::store::pool::{
-    Permit, Pool, RUNNING_COPIES, SHORT_INPUT_BYTES, SHORT_REPLY_BYTES, Stage, WAIT_MAX,
-};
+use swimring_values::store::pool::{Permit, Pool, SHORT_INPUT_BYTES, SHORT_REPLY_BYTES, Stage, WAIT_MAX};
+use swimring_values::store::turns::reserve_to_run;
 use tokio::time::Instant;
 
 use self::bodies::{NotReceived, is_far_too_long};
@@ -58,7 +57,7 @@ impl Http {
     /// `None`: the memory for the copies of a long value did not come in time.
     async fn write(&self, target: &Target, command: &Command, value: Vec<u8>) -> Option<CallResponse> {
         let running = self.permit(Stage::Running);
-        if value.len() > SHORT_INPUT_BYTES && !running.reserve_within(RUNNING_COPIES * value.len(), WAIT_MAX).await {
+        if value.len() > SHORT_INPUT_BYTES && !reserve_to_run(&running, self.node.values.store(), value.len()).await {
             return None;
         }
         let body = command.encode(&value);

@@ -15,7 +15,7 @@ use crate::map::waits::Waits;
 use crate::map::{failed, inspect, keys, service, timers, watching, wire};
 use crate::replica::MESSAGE_BYTES_MAX_MIN;
 use crate::store::loading::{self, Loaded};
-use crate::store::{Store, driver, gaps};
+use crate::store::{Store, driver, gaps, turns};
 
 /// The values of a node that does not run yet.
 #[derive(Default)]
@@ -55,6 +55,7 @@ impl ValuesSetup {
         node.add_service(keys::SERVICE, keys::service(store.clone()));
         node.add_service(failed::SERVICE, failed::service(store.clone()));
         node.add_service(inspect::SERVICE, inspect::service(store.clone()));
+        node.add_service(turns::SERVICE, turns::service());
         node.add_stream_service(watching::SERVICE, watching::service(store.clone()));
 
         // Development nodes are all started with the same settings.

@@ -61,6 +61,8 @@ mod reserving;
 mod saving;
 mod time_of_day;
 mod tombstones;
+#[doc(hidden)]
+pub mod turns;
 
 /// How long to wait before a call for a key that has just moved is tried again.
 const RETRY_AFTER: Duration = Duration::from_millis(5);

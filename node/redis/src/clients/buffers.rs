@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::BytesMut;
-use swimring_values::store::ClientMemory;
-use swimring_values::store::pool::{Permit, RUNNING_COPIES, SHORT_INPUT_BYTES, Stage, WAIT_MAX};
+use swimring_values::store::pool::{Permit, SHORT_INPUT_BYTES, Stage, WAIT_MAX};
+use swimring_values::store::{ClientMemory, Store, turns};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
 /// How much is read at least, if it has arrived.
@@ -59,8 +59,8 @@ impl Share {
     }
 
     /// Waits until long commands with so many bytes may run. Returns false if that takes too long.
-    pub(super) async fn reserve_to_run(&self, bytes: usize) -> bool {
-        self.running.reserve_within(RUNNING_COPIES * bytes, WAIT_MAX).await
+    pub(super) async fn reserve_to_run(&self, store: Option<&Store>, bytes: usize) -> bool {
+        turns::reserve_to_run(&self.running, store, bytes).await
     }
 
     pub(super) fn end_run(&self) {

@@ -94,7 +94,7 @@ impl<S: Stream> Connection<'_, S> {
         loop {
             let is_new = !self.has_commands();
             let long_bytes = if is_new { self.take_commands() } else { 0 };
-            if long_bytes > 0 && !Box::pin(self.share.reserve_to_run(long_bytes)).await {
+            if long_bytes > 0 && !Box::pin(self.share.reserve_to_run(self.session.store(), long_bytes)).await {
                 return Box::pin(self.refuse_command()).await;
             }
             let has_run = self.run_commands(is_new).await;

@@ -139,6 +139,10 @@ impl Session {
         Share::new(Arc::clone(&self.shared.redis.common.memory))
     }
 
+    pub(super) fn store(&self) -> Option<&Store> {
+        self.shared.redis.store()
+    }
+
     pub(super) fn replies(&self) -> &Permit {
         &self.client.replies
     }

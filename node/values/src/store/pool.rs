@@ -37,7 +37,7 @@ pub const SHORT_INPUT_BYTES: usize = 16 << 10;
 pub const SHORT_REPLY_BYTES: usize = 256 << 10;
 /// A write that runs is copied once at its client's node, twice at its owner, and once at a holder. The client's node reserves all
 /// of that, because it is in turn the owner and the holder for the clients of other nodes.
-pub const RUNNING_COPIES: usize = 4;
+pub(super) const RUNNING_COPIES: usize = 4;
 /// How long a client's request waits for its memory.
 pub const WAIT_MAX: Duration = Duration::from_secs(30);
 /// How long an owner waits for the memory of a reply: well within the deadline of a call. The client's node then asks again.
@@ -82,7 +82,11 @@ impl Pool {
 
     /// A request that needs more would take the node beyond its budget, even if it were the only one.
     pub fn request_bytes_max(&self) -> usize {
-        self.0.spare_bytes.load(Relaxed).max(REQUEST_BYTES_MIN)
+        self.spare_bytes().max(REQUEST_BYTES_MIN)
+    }
+
+    pub(super) fn spare_bytes(&self) -> usize {
+        self.0.spare_bytes.load(Relaxed)
     }
 
     pub(super) fn taken(&self) -> usize {
