@@ -4,6 +4,7 @@
     cargo build --release && sudo node/benches/full_nodes.py target/release/swimring
 
 Needs Linux and root. Short values are the hard case, because the tables that find them take most of the memory.
+Then the same with long lists, and with the longest values, whose copies take most of what a full node has left.
 """
 
 import itertools
@@ -11,6 +12,8 @@ import signal
 import sys
 import time
 from argparse import Namespace
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 
 from harness.cgroups import LimitedCluster
 from harness.hosts import on_loopback
@@ -24,6 +27,8 @@ MODES = {"default": [], "majority": ["--majority"]}
 WRITTEN_AT_ONCE = 500
 # Nothing tells when a takeover has ended if the other nodes lack the room for all replicas.
 TAKEOVER_SECONDS = 15
+LONG_LISTS = 16
+LONGEST_BYTES = 15_000_000
 
 
 def fill(cluster: LimitedCluster, value_bytes: int) -> None:
@@ -48,7 +53,35 @@ def report(cluster: LimitedCluster, event: str) -> None:
     print(f"  {event}: peak {peak_mib:.0f} MiB", flush=True)
 
 
-def run(cluster: LimitedCluster, arguments: Namespace) -> None:
+def stop_beside_long_lists(cluster: LimitedCluster, _: Namespace) -> None:
+    with Client(cluster.ports["a"]) as client:
+        for _turn in itertools.count():
+            replies = client.pipeline([["RPUSH", f"list:{number}", "v" * 20_000] for number in range(LONG_LISTS)])
+            if all(isinstance(reply, ErrorReply) for reply in replies):
+                break
+    report(cluster, f"{LONG_LISTS} long lists")
+    cluster.stop(signal.SIGTERM, ["d"])
+    time.sleep(TAKEOVER_SECONDS)
+    report(cluster, "SIGTERM for d")
+
+
+def overwrite_longest_value(cluster: LimitedCluster, _: Namespace) -> None:
+    value = "v" * LONGEST_BYTES
+
+    def write(name: str) -> None:
+        with Client(cluster.ports[name]) as client:
+            (reply,) = client.pipeline([["SET", "longest", value]])
+        if isinstance(reply, ErrorReply):
+            sys.exit(f"the longest value got {reply}")
+
+    write("a")
+    fill(cluster, 20_000)
+    with ThreadPoolExecutor(len(NAMES)) as threads:
+        list(threads.map(write, NAMES * 3))
+    report(cluster, "the longest value through all nodes at once")
+
+
+def lose_and_regain_members(cluster: LimitedCluster, arguments: Namespace) -> None:
     fill(cluster, arguments.value_bytes)
     cluster.settle()
     keys = count_keys(cluster)
@@ -65,6 +98,13 @@ def run(cluster: LimitedCluster, arguments: Namespace) -> None:
         sys.exit(f"{count_keys(cluster)} of {keys} keys are left")
 
 
+TRIALS: list[Callable[[LimitedCluster, Namespace], None]] = [
+    lose_and_regain_members,
+    stop_beside_long_lists,
+    overwrite_longest_value,
+]
+
+
 def main() -> None:
     parser = argument_parser(__doc__)
     parser.add_argument("--memory", type=int, default=256, help="the limit of each node, in MiB")
@@ -72,9 +112,10 @@ def main() -> None:
     arguments = parser.parse_args()
     for mode, options in MODES.items():
         print(f"{mode} mode", flush=True)
-        cluster = LimitedCluster(arguments.program, on_loopback(NAMES), options, saves=True)
-        with cluster.limited_to(arguments.memory), cluster.running():
-            run(cluster, arguments)
+        for trial in TRIALS:
+            cluster = LimitedCluster(arguments.program, on_loopback(NAMES), options, saves=True)
+            with cluster.limited_to(arguments.memory), cluster.running():
+                trial(cluster, arguments)
 
 
 if __name__ == "__main__":

@@ -19,7 +19,7 @@ use swimring_runtime::telemetry::metrics;
 use swimring_values::kv::{FULL, MAY_BE_MISSING, get_within, needed_bytes};
 use swimring_values::store::Store;
 use swimring_values::store::pool::{Permit, Pool, SHORT_INPUT_BYTES, SHORT_REPLY_BYTES, Stage, WAIT_MAX};
-use swimring_values::store::turns::reserve_to_run;
+use swimring_values::store::turns::{NoMemory, reserve_to_run};
 use tokio::time::Instant;
 
 use self::bodies::{NotReceived, is_far_too_long};
@@ -54,15 +54,14 @@ impl Http {
         }
     }
 
-    /// `None`: the memory for the copies of a long value did not come in time.
-    async fn write(&self, target: &Target, command: &Command, value: Vec<u8>) -> Option<CallResponse> {
+    async fn write(&self, target: &Target, command: &Command, value: Vec<u8>) -> Result<CallResponse, NoMemory> {
         let running = self.permit(Stage::Running);
-        if value.len() > SHORT_INPUT_BYTES && !reserve_to_run(&running, self.node.values.store(), value.len()).await {
-            return None;
+        if value.len() > SHORT_INPUT_BYTES {
+            reserve_to_run(&running, self.node.values.store(), value.len()).await?;
         }
         let body = command.encode(&value);
         drop(value);
-        Some(self.node.call(target.call(body)).await)
+        Ok(self.node.call(target.call(body)).await)
     }
 
     /// The owner names the length of a long value, and sends it once `permit` has its memory. `None`: that did not come in time.
@@ -148,10 +147,14 @@ async fn serve(State(service): State<Http>, request: Request) -> Response {
     let target = Target::new(key, &parts.headers);
     let replies = service.permit(Stage::Replies);
     let result = match command {
-        Command::Get => service.read(&target, &replies).await,
+        Command::Get => service.read(&target, &replies).await.ok_or(NoMemory::Busy),
         _ => service.write(&target, &command, value).await,
     };
-    let Some(result) = result else { return refusal_response(owner, busy()) };
+    let result = match result {
+        Ok(result) => result,
+        Err(NoMemory::Busy) => return refusal_response(owner, busy()),
+        Err(NoMemory::TooLong) => return refusal_response(owner, too_long_for_budget()),
+    };
     let mut response = respond(&command, &result, replies);
     let owner = result.owner.and_then(|id| name_of(&service.node, id));
     set_headers(owner, &result, response.headers_mut());
@@ -252,6 +255,10 @@ fn busy() -> Response {
     metrics::http_refused("busy");
     let text = "too many request bodies and values are in flight\n";
     (StatusCode::TOO_MANY_REQUESTS, [("retry-after", "1")], text).into_response()
+}
+
+fn too_long_for_budget() -> Response {
+    (StatusCode::INSUFFICIENT_STORAGE, "the copies of this value need more than is left of --memory\n").into_response()
 }
 
 fn send(value: Bytes, permit: Permit) -> Response {

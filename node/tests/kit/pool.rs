@@ -131,3 +131,21 @@ fn a_reply_that_would_exceed_the_budget_is_refused_before_it_is_built() {
         assert!(replies == Reply::Array(vec![Reply::Integer(4_000); 5_000]), "only what a reply shows counts");
     });
 }
+
+#[test]
+fn very_long_writes_of_all_nodes_take_turns_and_one_that_cannot_fit_is_refused() {
+    const MIB: usize = 1 << 20;
+    crate::seeds([0]).run(async |sim| {
+        Stores::start_with(&sim, 3, || Store::with_memory(32 * MIB), MODES[0]).await;
+        let set =
+            async |node: usize, bytes: usize| Client::of(&sim, node).run(&["SET", "large", &"v".repeat(bytes)]).await;
+        let ends_at = async |node| {
+            assert_eq!(set(node, 6 * MIB).await, Reply::ok());
+            sim.elapsed()
+        };
+        let mut ends = join_all((0..3).map(ends_at)).await;
+        ends.sort();
+        assert!(ends.windows(2).all(|pair| pair[1] - pair[0] > SECOND / 2), "{ends:?}");
+        assert!(has_code(&set(0, 15 * MIB).await, "OOM"));
+    });
+}

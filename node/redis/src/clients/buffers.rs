@@ -5,15 +5,20 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::BytesMut;
 use swimring_values::store::pool::{Permit, SHORT_INPUT_BYTES, Stage, WAIT_MAX};
-use swimring_values::store::{ClientMemory, Store, turns};
+use swimring_values::store::turns::{self, NoMemory};
+use swimring_values::store::{ClientMemory, Store};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
 /// How much is read at least, if it has arrived.
 const READ_BYTES_MIN: usize = 4 << 10;
 
 /// The last answer of a client whose command was dropped.
-pub(super) const NO_ROOM: &str =
-    "OOM the command has not run: the buffers of clients take their whole part of --memory";
+pub(super) fn refusal(why: NoMemory) -> &'static str {
+    match why {
+        NoMemory::Busy => "OOM the command has not run: the buffers of clients take their whole part of --memory",
+        NoMemory::TooLong => "OOM the command has not run: its copies need more than is left of --memory",
+    }
+}
 
 /// The memory of one client's commands.
 pub(super) struct Share {
@@ -58,8 +63,8 @@ impl Share {
         }
     }
 
-    /// Waits until long commands with so many bytes may run. Returns false if that takes too long.
-    pub(super) async fn reserve_to_run(&self, store: Option<&Store>, bytes: usize) -> bool {
+    /// Waits until long commands with so many bytes may run.
+    pub(super) async fn reserve_to_run(&self, store: Option<&Store>, bytes: usize) -> Result<(), NoMemory> {
         turns::reserve_to_run(&self.running, store, bytes).await
     }
 

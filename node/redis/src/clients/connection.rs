@@ -9,6 +9,7 @@ use bytes::{Buf, BytesMut};
 use futures_util::FutureExt;
 use futures_util::future::select;
 use swimring_values::store::pool::SHORT_INPUT_BYTES;
+use swimring_values::store::turns::NoMemory;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::coop::consume_budget;
 use tokio::task::yield_now;
@@ -94,8 +95,10 @@ impl<S: Stream> Connection<'_, S> {
         loop {
             let is_new = !self.has_commands();
             let long_bytes = if is_new { self.take_commands() } else { 0 };
-            if long_bytes > 0 && !Box::pin(self.share.reserve_to_run(self.session.store(), long_bytes)).await {
-                return Box::pin(self.refuse_command()).await;
+            if long_bytes > 0
+                && let Err(why) = Box::pin(self.share.reserve_to_run(self.session.store(), long_bytes)).await
+            {
+                return Box::pin(self.refuse_command(why)).await;
             }
             let has_run = self.run_commands(is_new).await;
             if !self.has_commands() {
@@ -130,7 +133,7 @@ impl<S: Stream> Connection<'_, S> {
             let has_more = self.has_commands() || has_unseen_input;
             match if has_more { Received::More } else { self.wait_for_input(stage).await } {
                 Received::More => {}
-                Received::NoRoom => return Box::pin(self.refuse_command()).await,
+                Received::NoRoom => return Box::pin(self.refuse_command(NoMemory::Busy)).await,
                 Received::End => return,
             }
         }
@@ -320,13 +323,13 @@ impl<S: Stream> Connection<'_, S> {
     }
 
     /// Drops the command that is arriving, and ends the connection.
-    async fn refuse_command(&mut self) {
+    async fn refuse_command(&mut self, why: NoMemory) {
         self.parser = Parser::default();
         self.commands.clear();
         self.input = BytesMut::new();
         self.session.abandon_transaction();
         self.share.keep_only(0);
-        self.output.push(Reply::Error(buffers::NO_ROOM.into()), false);
+        self.output.push(Reply::Error(buffers::refusal(why).into()), false);
         self.finish(true).await;
     }
 

@@ -1,4 +1,4 @@
-//! Spaces out the writes of a whole cluster whose copies exceed what a node has left of its budget.
+//! Spaces out the writes of a whole cluster whose copies take much of what a node has left of its budget.
 //!
 //! A node's pool lets one such write through at a time. But a node is also the owner and the holder for the writes of all other
 //! nodes, which arrive without a permit. So the owner of one fixed key gives each of them a time to begin.
@@ -22,8 +22,10 @@ pub(crate) const SERVICE: &str = "swimring.turns";
 const ASKED_WITHIN: Duration = Duration::from_secs(1);
 /// Any node has room for several writes of this length.
 const SHORT_WRITE_BYTES: usize = 4 << 20;
-/// A turn of the longest value lasts until the allocator has returned its copies, which takes a second.
-const BYTES_PER_S: u64 = 12 << 20;
+/// The part of the program's share of the budget that one write may borrow. With it, a full node of 256 MiB takes the longest value.
+const UNUSED_BY_PROGRAM_BYTES: usize = 28 << 20;
+/// A turn of the longest value lasts until the allocator has returned its copies, which takes up to two seconds.
+const BYTES_PER_S: u64 = 6 << 20;
 /// A write that would wait for longer gets no turn of its own.
 const TURN_WITHIN: Duration = Duration::from_secs(20);
 
@@ -55,19 +57,29 @@ pub(crate) fn service() -> Entry {
     Entry::built_in(answer).quick().uncounted()
 }
 
-/// Waits until a write of so many bytes may run: for the memory of its copies, and for its turn if it needs one. Returns false if
-/// the memory does not come in time.
-pub async fn reserve_to_run(running: &Permit, store: Option<&Store>, bytes: usize) -> bool {
+/// Why a long write does not run.
+#[derive(Copy, Clone, PartialEq, Eq, Debug)]
+#[expect(clippy::exhaustive_enums, reason = "only the packages of Swimring use it")]
+pub enum NoMemory {
+    /// Other requests have kept it waiting for too long.
+    Busy,
+    /// Its copies would exceed the budget, even if it were the only request.
+    TooLong,
+}
+
+/// Waits until a write of so many bytes may run: for its turn if it needs one, and for the memory of its copies.
+pub async fn reserve_to_run(running: &Permit, store: Option<&Store>, bytes: usize) -> Result<(), NoMemory> {
     let copy_bytes = RUNNING_COPIES * bytes;
-    if !running.reserve_within(copy_bytes, WAIT_MAX).await {
-        return false;
+    let spare_bytes = running.pool().spare_bytes();
+    if copy_bytes > spare_bytes.saturating_add(UNUSED_BY_PROGRAM_BYTES) {
+        return Err(NoMemory::TooLong);
     }
-    let needs_turn = bytes > SHORT_WRITE_BYTES && copy_bytes > running.pool().spare_bytes();
+    let needs_turn = bytes > SHORT_WRITE_BYTES && 2 * copy_bytes > spare_bytes;
     if needs_turn && let Some(calls) = store.and_then(Store::calls) {
         let wait = book_turn(&calls, bytes).await.unwrap_or_default();
         calls.clock.wait_until(calls.clock.now() + wait.min(TURN_WITHIN)).await;
     }
-    true
+    if running.reserve_within(copy_bytes, WAIT_MAX).await { Ok(()) } else { Err(NoMemory::Busy) }
 }
 
 /// `None`: the owner runs an earlier release, or is failing over. The write then runs without a turn.
