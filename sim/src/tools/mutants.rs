@@ -362,9 +362,11 @@ fn test(mutant: &Mutant, changes: &[Change], scratch: &Path, test: &Test) -> Res
     const PASSED: &str = "1 passed; 0 failed";
     const FAILED: &str = "0 passed; 1 failed";
     let Test { package, target, name } = test;
+    let (package, features) = package.split_once('/').unwrap_or((package, ""));
+    let program = ["--package", package, "--features", features, target];
     let run = || {
-        build(mutant, scratch, "test", &["--package", package, target, "--no-run"])?;
-        let output = cargo(scratch, "test", &["--package", package, target, name, "--", "--exact"])?;
+        build(mutant, scratch, "test", &[&program[..], &["--no-run"]].concat())?;
+        let output = cargo(scratch, "test", &[&program[..], &[name, "--", "--exact"]].concat())?;
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     };
     let of_control = run()?;
