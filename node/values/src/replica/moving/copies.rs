@@ -411,7 +411,8 @@ impl<W> Moving<W> {
         let is_handover = self.peers[&node].has_transfers && items.entries_from(0).any(has_third_owner);
         let ring = self.view.as_ref().filter(|_| is_handover).map(|view| view.ring.digest());
         let peer = &self.peers[&node];
-        let may_refuse = peer.shares_room && sent.entries.iter().all(|entry| peer.shortage.may_refuse(entry.version));
+        let may_refuse =
+            peer.shares_room && sent.entries.iter().all(|entry| peer.shortage.may_refuse(entry.version, bytes));
         let request = items.request(now, time, bytes, RequestOptions { ring, may_refuse, ..self.options_for(node) })?;
         for change in &followed {
             self.set_follows(stored, change, sent.peer, true);

@@ -22,6 +22,9 @@ use crate::replica::stored::entries::{Entry, Lacked, PeerId};
 use crate::replica::stored::past::Coverage;
 use crate::replica::stored::patch;
 
+/// With so many bytes on their way to a peer, further long copies wait. Both nodes need memory for them, without a permit.
+const IN_FLIGHT_BYTES_MAX: usize = 6 << 20;
+
 /// The kinds of requests. Each has its own limit of requests in flight, so that none waits behind another.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
 pub(super) enum Kind {
@@ -169,6 +172,7 @@ pub(super) struct Peer {
     /// About the shortest time in which it has answered recently. `None` until it has.
     round_trip: Option<Duration>,
     in_flight: [u8; Kind::ALL.len()],
+    in_flight_bytes: usize,
     /// Delays all requests after one has failed.
     pub(super) failed: HoldOff,
     /// Delays claims after it has answered that it has another ring.
@@ -210,6 +214,7 @@ impl Peer {
             answered: Instant::ORIGIN,
             round_trip: None,
             in_flight: Default::default(),
+            in_flight_bytes: 0,
             failed: HoldOff::default(),
             other_ring: HoldOff::default(),
             offers_paused_at: Instant::ORIGIN,
@@ -278,14 +283,17 @@ impl Peer {
             return self.other_ring.is_over(now) && self.in_flight(kind) == 0;
         }
         let is_paused = kind == Kind::Repair && !self.shortage.repairs.is_over(now);
-        !is_paused && self.in_flight[kind as usize] < kind.in_flight_max()
+        let is_laden = matches!(kind, Kind::LargeChange | Kind::Repair) && self.in_flight_bytes >= IN_FLIGHT_BYTES_MAX;
+        !is_paused && !is_laden && self.in_flight[kind as usize] < kind.in_flight_max()
     }
 
-    pub(super) fn note_sent(&mut self, kind: Kind) {
+    pub(super) fn note_sent(&mut self, kind: Kind, bytes: usize) {
         self.in_flight[kind as usize] += 1;
+        self.in_flight_bytes += bytes;
     }
 
-    pub(super) fn note_answered(&mut self, kind: Kind) {
+    pub(super) fn note_answered(&mut self, kind: Kind, bytes: usize) {
         self.in_flight[kind as usize] -= 1;
+        self.in_flight_bytes -= bytes;
     }
 }

@@ -39,6 +39,8 @@ pub(super) struct Sent {
     pub(super) peer: PeerId,
     pub(super) kind: Kind,
     at: Instant,
+    /// The length of its body, once it is in flight.
+    pub(super) bytes: usize,
     /// For a claim: the groups.
     pub(super) claims: Vec<AskedGroup>,
     /// For copies and offers: the entries.
@@ -166,9 +168,10 @@ impl<W> Moving<W> {
     /// The next request for another process.
     pub(crate) fn poll_request(&mut self, now: Instant, stored: &mut Stored<W>) -> Option<Outgoing> {
         while let Some(node) = self.requests.next_ready(self.config.me) {
-            if let Some((sent, request)) = self.next_request(now, stored, node) {
+            if let Some((mut sent, request)) = self.next_request(now, stored, node) {
                 let peer = self.peers.get_mut(&node)?;
-                peer.note_sent(sent.kind);
+                sent.bytes = request.len();
+                peer.note_sent(sent.kind, sent.bytes);
                 let id = self.requests.add(sent);
                 return Some(Outgoing { id, to: peer.process, body: request });
             }
@@ -220,6 +223,7 @@ impl<W> Moving<W> {
             peer,
             kind,
             at: now,
+            bytes: 0,
             claims: Vec::new(),
             entries: Vec::new(),
             groups: Vec::new(),
@@ -276,7 +280,7 @@ impl<W> Moving<W> {
     ) {
         let peers = self.peers.len() as u32;
         let Some(peer) = self.peers.get_mut(&sent.to).filter(|peer| peer.id == sent.peer) else { return };
-        peer.note_answered(sent.kind);
+        peer.note_answered(sent.kind, sent.bytes);
         if matches!(sent.kind, Kind::Change | Kind::LargeChange) {
             for group in &sent.groups {
                 peer.changes.end(*group);

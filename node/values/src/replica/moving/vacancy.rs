@@ -11,6 +11,7 @@ use swimring_membership::{Backoff, Instant, NodeId};
 use swimring_ring::KeyHash;
 
 use super::Moving;
+use super::comparing::PUSHED_BYTES_MAX;
 use super::hold_off::HoldOff;
 use super::message::Request;
 use super::peer::Kind;
@@ -68,9 +69,11 @@ impl Shortage {
         self.lacks_replicas
     }
 
-    /// A write that needs no room at its owner may still be a whole new value for a holder that lacks replicas.
-    pub(super) fn may_refuse(&self, version: u64) -> bool {
-        self.lacks_replicas && written_at(version) > self.admitted_until
+    /// A write that needs no room at its owner may still be a whole new value for a holder that lacks replicas. If its message is
+    /// long, a full holder cannot take it first and say so afterwards.
+    pub(super) fn may_refuse(&self, version: u64, message_bytes: usize) -> bool {
+        let may_lack_it = self.lacks_replicas || self.exists() && message_bytes > PUSHED_BYTES_MAX;
+        may_lack_it && written_at(version) > self.admitted_until
     }
 }
 
