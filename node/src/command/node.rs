@@ -70,6 +70,7 @@ const TERMINAL_EVERY: Duration = Duration::from_secs(5);
 
 /// `unused`: environment variables that were probably meant for this node, but have no effect.
 pub(super) fn run(mut flags: NodeFlags, unused: &[UnusedVariable]) -> Result<ExitCode, Failure> {
+    let restarted = allocator::restart_with_short_purge_delay();
     image::forget_unmounted_identity(&mut flags.0);
     let args = NodeArgs::of(flags).map_err(|problem| {
         // There is no log yet, and a misspelt variable may be the cause.
@@ -92,6 +93,9 @@ pub(super) fn run(mut flags: NodeFlags, unused: &[UnusedVariable]) -> Result<Exi
     #[cfg(feature = "otlp")]
     let _traces = traces::export().map_err(Failure::with(REFUSED))?;
     file_limit::raise();
+    if let Err(problem) = restarted {
+        tracing::warn!(%problem, "cannot execute this program again: set MIMALLOC_PURGE_DELAY=50, or it may exceed its memory budget");
+    }
     allocator::refuse_huge_pages();
     let runtime = workers::runtime()?;
     let ended = runtime.block_on(serve(args, passed, unused, logging));

@@ -1,11 +1,37 @@
 //! Keeps the resident memory of a node close to what it has allocated.
 
 use std::hint::black_box;
+use std::io;
 use std::time::Duration;
 
 const NUDGED_EVERY: Duration = Duration::from_secs(1);
 /// So large an allocation has a page of its own. Nothing touches it, so it takes no memory.
 const OWN_PAGE_BYTES: usize = 2 << 20;
+/// For how many milliseconds mimalloc keeps a free page resident. With its default of a second, greedy clients leave a node of 256 MiB
+/// with 45 MiB of such pages on average, and with enough at times to get it killed.
+#[cfg(target_os = "linux")]
+const PURGE_DELAY: (&str, &str) = ("MIMALLOC_PURGE_DELAY", "50");
+
+/// Replaces this process by the same command with [`PURGE_DELAY`], unless that is set. mimalloc reads its variables before `main`,
+/// and its function for options is `unsafe`. Nothing may have been read or opened before.
+pub(super) fn restart_with_short_purge_delay() -> io::Result<()> {
+    #[cfg(target_os = "linux")]
+    if std::env::var_os(PURGE_DELAY.0).is_none() {
+        use std::ffi::OsStr;
+        use std::os::unix::ffi::OsStrExt;
+        use std::os::unix::process::CommandExt;
+        use std::path::Path;
+        use std::process::Command;
+
+        // The path by which it was started, so that the process keeps its name.
+        let program = Path::new(".").join(OsStr::from_bytes(rustix::param::linux_execfn().to_bytes()));
+        let mut arguments = std::env::args_os();
+        let mut command = Command::new(program);
+        command.arg0(arguments.next().unwrap_or_default()).args(arguments).env(PURGE_DELAY.0, PURGE_DELAY.1);
+        return Err(command.exec());
+    }
+    Ok(())
+}
 
 /// Where Linux uses transparent huge pages for all processes, one used byte takes 2 MiB. The allocator's feature `no_thp` only
 /// stops asking for them. Child processes inherit this, so only a node does it.
@@ -16,7 +42,7 @@ pub(super) fn refuse_huge_pages() {
     }
 }
 
-/// mimalloc returns a page a second after it became free, but only looks for such pages when it frees another one. An idle node
+/// mimalloc returns a page some time after it became free, but only looks for such pages when it frees another one. An idle node
 /// would keep them. Its function for that is `unsafe`.
 pub(super) async fn keep_purging() {
     loop {
