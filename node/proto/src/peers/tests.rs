@@ -474,6 +474,18 @@ fn a_dial_without_a_timeout_breaks_an_invariant() {
 }
 
 #[test]
+fn a_dial_that_is_about_to_time_out_does_not_count_as_a_new_one() {
+    let mut low = peers(1);
+    _ = low.route(Instant::ORIGIN, target(2));
+    let dial = dialled(&mut low);
+    assert_eq!(low.dial_anew(Instant::from_millis(500), target(2)), Route::Dialling);
+    assert_eq!(low.poll_command(), None);
+    assert_eq!(low.dial_anew(Instant::from_millis(1_900), target(2)), Route::Dialling);
+    assert_eq!(low.poll_command(), Some(Command::Abort { dial }));
+    dialled(&mut low);
+}
+
+#[test]
 fn a_peer_that_is_back_is_dialled_without_the_wait_and_the_dial_from_its_absence() {
     let now = Instant::ORIGIN;
     for is_retrying in [false, true] {
