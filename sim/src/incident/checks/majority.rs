@@ -10,6 +10,8 @@ use crate::incident::history::{NodeState, Nodes, Outcome, Period, Process, Snaps
 
 /// A minority has to stop within this time after a cut.
 const STOPS_WITHIN: Duration = Duration::from_secs(4);
+/// How long a power cut waits for a write that it can fail.
+const POWER_FAILS_WITHIN: Duration = Duration::from_secs(2);
 /// The voters are the running nodes once the cluster has been settled for this long, and perhaps some dead ones.
 const VOTERS_FOLLOW_WITHIN: Duration = Duration::from_secs(5);
 /// Among so few voters, an absent one stays for minutes.
@@ -168,6 +170,13 @@ fn check_stops(run: &Circumstances<'_>, side: &Nodes, late: &Period, findings: &
     }
 }
 
+/// A power cut fails a write of the disk first, and ends the process a moment later.
+fn is_losing_power(run: &Circumstances<'_>, node: usize, now: &Snapshot) -> bool {
+    let cuts = run.history.steps.iter().filter(|step| step.text.starts_with("power-cut") && step.nodes.contains(&node));
+    let is_recent = |period: &Period| (period.start..period.start + POWER_FAILS_WITHIN).contains(&now.at);
+    now.nodes[node].reason.as_deref() == Some("disk_fails") && cuts.flat_map(|step| &step.periods).any(is_recent)
+}
+
 /// Only the voters of a side that reach all others well have to be ready.
 fn check_serves(run: &Circumstances<'_>, phase: &Phase, side: &Nodes, voters: &Nodes, findings: &mut Findings) {
     if slow_disks::may_withhold_keys(run, &phase.period) {
@@ -183,7 +192,7 @@ fn check_serves(run: &Circumstances<'_>, phase: &Phase, side: &Nodes, voters: &N
     let is_central = |node: &&usize| partners.iter().all(|other| reaches(**node, *other) && reaches(*other, **node));
     for node in voters.iter().filter(is_central).filter(|_| !due.is_empty()) {
         let mut snapshots = run.history.during(&due).iter().filter(|snapshot| snapshot.at < due.end);
-        let holds = snapshots.all(|snapshot| is_serving(&snapshot.nodes[*node]));
+        let holds = snapshots.all(|now| is_serving(&now.nodes[*node]) || is_losing_power(run, *node, now));
         findings
             .check(Property::MajorityServes, due.start, holds, || format!("{} is not ready", run.history.name(*node)));
     }

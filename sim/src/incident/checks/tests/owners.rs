@@ -29,3 +29,17 @@ fn a_minority_serves_no_key_after_its_lease() {
     assert!(stop(cut().at(13).serve(&[N3])).at(20).findings().violations.is_empty());
     stop(cut()).at(15).serve(&[N3]).at(20).assert_violates(Property::MinorityRefuses);
 }
+
+#[test]
+fn a_node_of_the_majority_may_have_a_failing_disk_only_as_its_power_is_cut() {
+    let cut = || Story::of(SYNCED).at(10).cut(&[N3]).change(&[N3], |node| node.is_ready = false).at(40);
+    let fail_disk = |story: Story| {
+        let failing = story.change(&[N1], |node| {
+            node.is_ready = false;
+            node.reason = Some("disk_fails".into());
+        });
+        failing.at(41).crash(&[N1]).at(42)
+    };
+    fail_disk(cut()).assert_violates(Property::MajorityServes);
+    assert!(fail_disk(cut().step("power-cut n1", &[N1])).findings().violations.is_empty());
+}
