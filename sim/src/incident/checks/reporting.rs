@@ -9,7 +9,7 @@ use super::values::Judged;
 use super::{limits, slow_disks};
 use crate::incident::anomalies::{SNAPSHOT_DELAY, is_acknowledged_write};
 use crate::incident::findings::{Findings, Property, Rule, Subject};
-use crate::incident::history::{Nodes, Operation, Period, SetAside, Snapshot, Status, overlap};
+use crate::incident::history::{NodeState, Nodes, Operation, Period, SetAside, Snapshot, Status, overlap};
 use crate::incident::script::{Kind, Verb};
 
 /// The kinds of problems that tell of missing values.
@@ -147,6 +147,9 @@ impl Aftermath<'_> {
     /// The nodes that may know of a write after some trouble.
     fn witnesses_of(&self, write: &Operation, trouble: &Period) -> Nodes {
         let at = (write.time.end + SNAPSHOT_DELAY).max(trouble.start);
+        if !self.run.settings.saves && self.was_without_members(&(write.time.end..at)) {
+            return Nodes::new();
+        }
         let before = &self.run.history.during(&(at..at))[0];
         let mut witnesses = before.nodes_with(|node| node.process.exists());
         if overlap(&write.time, trouble) {
@@ -156,6 +159,12 @@ impl Aftermath<'_> {
             |node: usize| self.run.settings.saves && self.run.history.disk_losses.iter().all(|loss| loss.node != node);
         witnesses.retain(|node| keeps_files(*node) || self.run.ends_in(trouble).all(|end| end.node != *node));
         witnesses
+    }
+
+    /// Whether at some time no node was running, apart from those that had never met the cluster.
+    fn was_without_members(&self, period: &Period) -> bool {
+        let is_member = |node: &NodeState| node.process.exists() && node.reason.as_deref() != Some("awaits_seeds");
+        self.run.history.during(period).iter().any(|now| !now.nodes.iter().any(is_member))
     }
 
     /// A number does not show which update it lacks, so a later one of this episode may be the lost one.

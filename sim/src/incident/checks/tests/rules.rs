@@ -112,6 +112,16 @@ fn only_a_restart_lets_the_nodes_forget_a_conflict() {
 }
 
 #[test]
+fn a_loss_that_shows_in_a_later_episode_is_forgotten_only_if_all_members_were_gone() {
+    let lose = |nodes| {
+        let restarted = Story::of(DEFAULT).update(N1, "a").at(10).restart(nodes);
+        restarted.at(15).restart(&[N1]).at(20).read(N3, "").status(&[])
+    };
+    assert!(lose(ALL).findings().violations.is_empty());
+    lose(HOLDERS).assert_violates(Property::StatusTells);
+}
+
+#[test]
 fn a_value_is_lost_only_with_all_its_holders_at_once_and_the_status_says_so() {
     let written = || Story::of(DEFAULT).update(N1, "a").at(10);
     written().restart(HOLDERS).at(20).read(N3, "").status(&["values_lost"]).assert_allowed_by(Rule::HoldersLost);
