@@ -36,6 +36,7 @@ known_faults! {
     StartBeforeACutMakesTwoOwners,
     DriftingClockExpiresCalls,
     ReturningLeaverHidesALoss,
+    RestartedHolderHidesALoss,
     SecondPartitionHidesAConflict,
 }
 
