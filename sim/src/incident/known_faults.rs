@@ -30,7 +30,6 @@ known_faults! {
     StandInsMeetAMemberThatRemembers,
     ReturnToAVolumeDelaysRequests,
     HolderStartsBesideSilentSeeds,
-    StartBesideABlockedLinkDelaysRequests,
     MovingPartitionMakesTwoOwners,
     MovingPartitionOverlapsAShard,
     StartBeforeACutMakesTwoOwners,

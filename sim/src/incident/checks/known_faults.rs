@@ -138,9 +138,6 @@ impl Inquiry<'_> {
                 Some(KnownFault::MovingPartitionOverlapsAShard)
             }
             Property::Serves if self.has_holder_awaited_seeds() => Some(KnownFault::HolderStartsBesideSilentSeeds),
-            Property::Serves if self.has_started_beside_blocked_link() => {
-                Some(KnownFault::StartBesideABlockedLinkDelaysRequests)
-            }
             _ => None,
         }
     }
@@ -161,18 +158,6 @@ impl Inquiry<'_> {
         let recently = self.at.saturating_sub(2 * LEASE)..self.at;
         let mut cuts = self.run.splits.iter().map(|split| split.start).filter(|began| recently.contains(began));
         cuts.any(|began| self.has_node_started(&(began.saturating_sub(LEASE)..began)))
-    }
-
-    /// Whether an operation has timed out just after a start, while a link was blocked and a member lacked `--majority`.
-    fn has_started_beside_blocked_link(&self) -> bool {
-        let Some(operation) = self.operation().filter(|operation| operation.outcome == Outcome::Unknown) else {
-            return false;
-        };
-        let time = &operation.time;
-        let nodes = self.run.around(time).iter().flat_map(|now| &now.nodes);
-        nodes.clone().any(|node| node.lacks_rule)
-            && nodes.clone().any(|node| !node.links.without_calls.is_empty())
-            && self.has_node_started(&(time.start.saturating_sub(LEASE)..time.end))
     }
 
     fn has_node_started(&self, period: &Period) -> bool {
