@@ -136,16 +136,15 @@ fn a_reply_that_would_exceed_the_budget_is_refused_before_it_is_built() {
 fn very_long_writes_of_all_nodes_take_turns_and_one_that_cannot_fit_is_refused() {
     const MIB: usize = 1 << 20;
     crate::seeds([0]).run(async |sim| {
-        Stores::start_with(&sim, 3, || Store::with_memory(32 * MIB), MODES[0]).await;
+        Stores::start_with(&sim, 3, || Store::with_memory(24 * MIB), MODES[0]).await;
         let set =
             async |node: usize, bytes: usize| Client::of(&sim, node).run(&["SET", "large", &"v".repeat(bytes)]).await;
-        let ends_at = async |node| {
-            assert_eq!(set(node, 6 * MIB).await, Reply::ok());
-            sim.elapsed()
-        };
-        let mut ends = join_all((0..3).map(ends_at)).await;
-        ends.sort();
-        assert!(ends.windows(2).all(|pair| pair[1] - pair[0] > SECOND / 2), "{ends:?}");
-        assert!(has_code(&set(0, 15 * MIB).await, "OOM"));
+        let began = sim.elapsed();
+        let replies = join_all((0..3).map(|node| set(node, 6 * MIB))).await;
+        assert!(replies.iter().all(|reply| *reply == Reply::ok()));
+        let took = sim.elapsed() - began;
+        assert!(took >= 2 * SECOND, "the last write waits for two turns of a second, but all took {took:?}");
+        let refusal = set(0, 14_000_000).await;
+        assert!(has_code(&refusal, "OOM"), "{refusal:?}");
     });
 }
