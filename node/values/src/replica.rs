@@ -39,7 +39,7 @@ pub use self::stored::requests::{Outgoing, Progress, RequestOutcome};
 pub use self::stored::tombstones::DroppedTombstones;
 use self::stored::versions::EARLIEST_TIME;
 pub use self::stored::wakeups::WatcherId;
-pub use self::stored::{Access, Basis, GROUPS_LOG2, StoreConfig};
+pub use self::stored::{Access, Basis, GROUPS_LOG2, StoreConfig, WriteOptions};
 use self::switching::Switch;
 #[cfg(feature = "store")]
 pub(crate) use self::transfer::has_sent as is_transfer;
@@ -66,18 +66,6 @@ mod switching;
 mod tests;
 pub(crate) mod transfer;
 mod writes;
-
-/// How a new value is kept: its expiry and its copies.
-#[derive(Copy, Clone, PartialEq, Eq, Debug, Default)]
-#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
-pub struct WriteOptions {
-    /// When the value expires.
-    pub expires: Option<Instant>,
-    /// How many other nodes keep a copy, at most [`COPIES_MAX`](stored::entries::COPIES_MAX).
-    pub copies: u8,
-    /// Whether answers that depend on the value wait until the copies exist.
-    pub awaits_copies: bool,
-}
 
 /// The entries of one node. `W` names a caller that waits.
 #[derive(Debug)]

@@ -104,6 +104,18 @@ pub enum Basis {
     Attempt,
 }
 
+/// How a new value is kept: its expiry and its copies.
+#[derive(Copy, Clone, PartialEq, Eq, Debug, Default)]
+#[expect(clippy::exhaustive_structs, reason = "frozen by a release")]
+pub struct WriteOptions {
+    /// When the value expires.
+    pub expires: Option<Instant>,
+    /// How many other nodes keep a copy, at most [`COPIES_MAX`](entries::COPIES_MAX).
+    pub copies: u8,
+    /// Whether answers that depend on the value wait until the copies exist.
+    pub awaits_copies: bool,
+}
+
 /// One version of an entry, as a position that stays valid when the entry moves in memory.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
 pub(crate) struct VersionRef {

@@ -17,12 +17,11 @@ use super::requests::{RETRY_AFTER, Sent};
 use super::siblings::{Cause, siblings_of};
 use super::vacancy::Vacancy;
 use super::{MESSAGE_BYTES, Moving};
-use crate::replica::WriteOptions;
 use crate::replica::stored::budget::Level;
 use crate::replica::stored::encoding::{Item, bytes_of, encode};
 use crate::replica::stored::entries::{Base, COPIES_MAX, Entry, KeyValue, Merged, PeerId, Room};
 use crate::replica::stored::patch;
-use crate::replica::stored::{Access, FRAME_BYTES, Stored, VersionRef};
+use crate::replica::stored::{Access, FRAME_BYTES, Stored, VersionRef, WriteOptions};
 
 /// If a copy takes this much longer than two round trips, the next node gets one as well. So callers do not notice that a node has died.
 /// The second round trip is for repeating a lost packet.
