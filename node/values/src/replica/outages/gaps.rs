@@ -298,7 +298,11 @@ impl Gaps {
     pub(crate) fn note_lost(&mut self, now: Instant, node: NodeId, lost: &Lost) {
         let lacks_replicas = self.refused.contains(&node);
         for outage in self.ongoing() {
-            outage.add_lost(node, lost.clone());
+            // The times are estimates, and may put this process before one that was lost while it ran.
+            let is_predecessor = |known: &Lost| known.life != lost.life && !known.was_never_heard();
+            if !outage.lost.get(&node).is_some_and(is_predecessor) {
+                outage.add_lost(node, lost.clone());
+            }
             outage.without_replicas.extend(lacks_replicas.then_some(node));
             outage.ends = now + LASTS;
         }
@@ -445,6 +449,14 @@ mod tests {
             gaps.note_lost(NOW, id('c'), &loss_of('c'));
             assert_eq!(awaited(&gaps, 1), expected);
         }
+    }
+
+    #[test]
+    fn the_loss_of_a_later_process_does_not_replace_that_of_the_one_with_the_values() {
+        let mut gaps = after_losing("abc", "b");
+        gaps.note_lost(NOW, id('c'), &Lost { heard_at: 9, ..loss_of('c') });
+        gaps.note_lost(NOW, id('c'), &Lost { life: 2, heard_at: 8, ..loss_of('c') });
+        assert_eq!(gaps.heard_at(Instance { node: id('c'), life: 1 }), Some(9));
     }
 
     #[test]
