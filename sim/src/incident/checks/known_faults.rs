@@ -16,12 +16,7 @@ const LEASE: Duration = Duration::from_secs(4);
 pub(super) fn recognise(run: &Circumstances<'_>, breach: &Breach) -> Option<KnownFault> {
     let inquiry = Inquiry { run, property: breach.property, at: breach.evidence.at, subject: breach.evidence.subject };
     let of_majority = || inquiry.of_late_volumes().or_else(|| inquiry.of_leases());
-    let of_default = || {
-        inquiry
-            .of_returning_leaver()
-            .or_else(|| inquiry.of_restarted_holder())
-            .or_else(|| inquiry.of_second_partition())
-    };
+    let of_default = || inquiry.of_returning_leaver().or_else(|| inquiry.of_second_partition());
     let of_mode = if run.settings.has_majority_rule { of_majority() } else { of_default() };
     of_mode.or_else(|| inquiry.of_drifted_deadline())
 }
@@ -213,19 +208,6 @@ impl Inquiry<'_> {
         let has_left_in_partition = has_leaver(run, &write.time) && run.splits_in(&write.time).next().is_some();
         let is_disk_lost = run.history.disk_losses.iter().any(|loss| (write.time.start..self.at).contains(&loss.at));
         (run.settings.saves && has_left_in_partition && is_disk_lost).then_some(KnownFault::ReturningLeaverHidesALoss)
-    }
-
-    /// Two nodes have lost their memory, and the next process of one was cut off at once. An outage has one loss for each node, so
-    /// the return of that process also ends the loss of the first.
-    fn of_restarted_holder(&self) -> Option<KnownFault> {
-        let run = self.run;
-        let write = self.case().filter(|_| self.property == Property::StatusTells)?.write;
-        let follows_two_losses = |split: &Period| {
-            let around_start = split.start.saturating_sub(2 * LEASE).max(write.time.end)..split.start + LEASE;
-            run.lost_in(&around_start).len() > 1
-        };
-        let has_cause = run.splits_in(&(write.time.end..self.at)).any(follows_two_losses);
-        (!run.settings.saves && has_cause).then_some(KnownFault::RestartedHolderHidesALoss)
     }
 
     /// A write from the first partition has not reached the other side of the second one, and counts as merely older.

@@ -71,14 +71,6 @@ fn an_unreported_loss_is_known_only_if_a_node_was_leaving_in_a_partition_during_
 }
 
 #[test]
-fn the_unreported_loss_of_both_holders_is_known_only_if_a_partition_follows_at_once() {
-    let restarted = || Story::of(DEFAULT).update(N1, "a").at(10).crash(HOLDERS).start(HOLDERS).at(11);
-    let lose = |story: Story| story.at(50).settle().at(60).read(N3, "").status(&[]);
-    lose(restarted().partition(&[N1], &[N2, N3])).assert_shows(KnownFault::RestartedHolderHidesALoss);
-    lose(restarted()).assert_is_new(Property::StatusTells);
-}
-
-#[test]
 fn a_low_count_is_known_only_after_two_partitions_of_a_full_cluster() {
     let small = || Story::of("nodes 3 ; options --memory 256KiB");
     let apart = |story: Story| story.at(10).partition(&[N1], &[N2, N3]).update(N1, "a").update(N2, "b");
