@@ -4,7 +4,7 @@ use std::hint::black_box;
 use std::io;
 use std::time::Duration;
 
-const NUDGED_EVERY: Duration = Duration::from_secs(1);
+const NUDGED_EVERY: Duration = Duration::from_millis(100);
 /// So large an allocation has a page of its own. Nothing touches it, so it takes no memory.
 const OWN_PAGE_BYTES: usize = 2 << 20;
 /// For how many milliseconds mimalloc keeps a free page resident. With its default of a second, greedy clients leave a node of 256 MiB
