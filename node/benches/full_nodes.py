@@ -7,6 +7,7 @@ Needs Linux and root. Short values are the hard case, because the tables that fi
 Then the same with long lists, and with the longest values, whose copies take most of what a full node has left.
 """
 
+import contextlib
 import itertools
 import signal
 import sys
@@ -29,6 +30,7 @@ WRITTEN_AT_ONCE = 500
 TAKEOVER_SECONDS = 15
 LONG_LISTS = 16
 LONGEST_BYTES = 15_000_000
+LONG_CLIENTS = 12
 
 
 def fill(cluster: LimitedCluster, value_bytes: int) -> None:
@@ -81,6 +83,28 @@ def overwrite_longest_value(cluster: LimitedCluster, _: Namespace) -> None:
     report(cluster, "the longest value through all nodes at once")
 
 
+def write_and_read_long_values(cluster: LimitedCluster, _: Namespace) -> None:
+    """The room for them comes from scattered deletions, so that the allocator returns none of it."""
+
+    def write_and_read(number: int) -> None:
+        key = f"long:{number}"
+        value = "v" * (LONGEST_BYTES // (1 + number % 3))
+        with contextlib.suppress(ConnectionError), Client(cluster.ports[NAMES[number % len(NAMES)]]) as client:
+            (written,) = client.pipeline([["SET", key, value]])
+            (read,) = client.pipeline([["GET", key]])
+            client.pipeline([["DEL", key]])
+            if written == "OK" and not isinstance(read, ErrorReply) and read != value:
+                sys.exit(f"{key} is lost")
+
+    fill(cluster, 20_000)
+    with Client(cluster.ports["a"]) as client:
+        for batch in range(count_keys(cluster) // WRITTEN_AT_ONCE):
+            client.pipeline([["DEL", f"{batch}:{number}"] for number in range(0, WRITTEN_AT_ONCE, 6)])
+    with ThreadPoolExecutor(LONG_CLIENTS) as threads:
+        list(threads.map(write_and_read, range(2 * LONG_CLIENTS)))
+    report(cluster, f"{LONG_CLIENTS} clients that write and read long values")
+
+
 def lose_and_regain_members(cluster: LimitedCluster, arguments: Namespace) -> None:
     fill(cluster, arguments.value_bytes)
     cluster.settle()
@@ -102,6 +126,7 @@ TRIALS: list[Callable[[LimitedCluster, Namespace], None]] = [
     lose_and_regain_members,
     stop_beside_long_lists,
     overwrite_longest_value,
+    write_and_read_long_values,
 ]
 
 

@@ -19,7 +19,7 @@ use swimring_runtime::telemetry::metrics;
 use swimring_values::kv::{FULL, MAY_BE_MISSING, get_within, needed_bytes};
 use swimring_values::store::Store;
 use swimring_values::store::pool::{Permit, Pool, SHORT_INPUT_BYTES, SHORT_REPLY_BYTES, Stage, WAIT_MAX};
-use swimring_values::store::turns::{NoMemory, reserve_to_run};
+use swimring_values::store::turns::{self, NoMemory};
 use tokio::time::Instant;
 
 use self::bodies::{NotReceived, is_far_too_long};
@@ -56,8 +56,9 @@ impl Http {
 
     async fn write(&self, target: &Target, command: &Command, value: Vec<u8>) -> Result<CallResponse, NoMemory> {
         let running = self.permit(Stage::Running);
+        let mut _turn = None;
         if value.len() > SHORT_INPUT_BYTES {
-            reserve_to_run(&running, self.node.values.store(), value.len()).await?;
+            _turn = turns::reserve_to_run(&running, self.node.values.store(), value.len()).await?;
         }
         let body = command.encode(&value);
         drop(value);
@@ -69,7 +70,9 @@ impl Http {
         let give_up = Instant::now() + WAIT_MAX;
         let mut allowance = SHORT_REPLY_BYTES;
         loop {
+            let turn = turns::take_if_needed(self.node.values.store(), allowance).await.ok()?;
             let response = self.node.call(target.call(get_within(allowance)).idempotent()).await;
+            drop(turn);
             let Outcome::Ok(body) = &response.outcome else { return Some(response) };
             let Some(needed) = needed_bytes(body) else { return Some(response) };
             allowance = allowance.max(needed);

@@ -4,6 +4,7 @@ use futures_util::future::join_all;
 use swimring::Store;
 use swimring::proto::redis::reply::Reply;
 use swimring::test_kit::Sim;
+use swimring_values::store::turns;
 use tokio::time::sleep;
 
 use crate::Stores;
@@ -133,18 +134,26 @@ fn a_reply_that_would_exceed_the_budget_is_refused_before_it_is_built() {
 }
 
 #[test]
-fn very_long_writes_of_all_nodes_take_turns_and_one_that_cannot_fit_is_refused() {
+fn very_long_requests_wait_for_the_turn_of_another_node_and_a_write_that_cannot_fit_is_refused() {
     const MIB: usize = 1 << 20;
+    /// Such a turn would expire after 15 s.
+    const OTHER_BYTES: usize = 90 * MIB;
     crate::seeds([0]).run(async |sim| {
-        Stores::start_with(&sim, 3, || Store::with_memory(24 * MIB), MODES[0]).await;
-        let set =
-            async |node: usize, bytes: usize| Client::of(&sim, node).run(&["SET", "large", &"v".repeat(bytes)]).await;
-        let began = sim.elapsed();
-        let replies = join_all((0..3).map(|node| set(node, 6 * MIB))).await;
-        assert!(replies.iter().all(|reply| *reply == Reply::ok()));
-        let took = sim.elapsed() - began;
-        assert!(took >= 2 * SECOND, "the last write waits for two turns of a second, but all took {took:?}");
-        let refusal = set(0, 14_000_000).await;
+        let stores = Stores::start_with(&sim, 3, || Store::with_memory(24 * MIB), MODES[0]).await;
+        let value = "v".repeat(3 * MIB);
+        for command in [&["SET", "large", &value][..], &["GET", "large"]] {
+            let turn = turns::take_if_needed(Some(&stores.of(1)), OTHER_BYTES).await.expect("no other request waits");
+            let began = sim.elapsed();
+            let end_turn = async {
+                sleep(5 * SECOND).await;
+                drop(turn);
+            };
+            let run = async { (Client::of(&sim, 0).run(command).await, sim.elapsed() - began) };
+            let ((), (reply, took)) = tokio::join!(end_turn, run);
+            assert!(reply == Reply::ok() || reply.bytes() == value.len(), "{reply:?}");
+            assert!((5 * SECOND..10 * SECOND).contains(&took), "{} took {took:?}", command[0]);
+        }
+        let refusal = Client::of(&sim, 0).run(&["SET", "large", &"v".repeat(14_000_000)]).await;
         assert!(has_code(&refusal, "OOM"), "{refusal:?}");
     });
 }

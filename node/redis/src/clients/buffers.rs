@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::BytesMut;
 use swimring_values::store::pool::{Permit, SHORT_INPUT_BYTES, Stage, WAIT_MAX};
-use swimring_values::store::turns::{self, NoMemory};
+use swimring_values::store::turns::{self, NoMemory, Turn};
 use swimring_values::store::{ClientMemory, Store};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
@@ -25,6 +25,7 @@ pub(super) struct Share {
     memory: Arc<ClientMemory>,
     pub(super) commands: Permit,
     running: Permit,
+    turn: Option<Turn>,
 }
 
 /// How a read has ended.
@@ -51,7 +52,8 @@ impl Drop for Share {
 impl Share {
     pub(super) fn new(memory: Arc<ClientMemory>) -> Self {
         memory.connections.fetch_add(1, Relaxed);
-        Self { commands: memory.pool.permit(Stage::Commands), running: memory.pool.permit(Stage::Running), memory }
+        let [commands, running] = [Stage::Commands, Stage::Running].map(|stage| memory.pool.permit(stage));
+        Self { memory, commands, running, turn: None }
     }
 
     /// Keeps a permit only for the input that has not run. It is a new one, so that a busy client does not stay the oldest.
@@ -64,11 +66,13 @@ impl Share {
     }
 
     /// Waits until long commands with so many bytes may run.
-    pub(super) async fn reserve_to_run(&self, store: Option<&Store>, bytes: usize) -> Result<(), NoMemory> {
-        turns::reserve_to_run(&self.running, store, bytes).await
+    pub(super) async fn reserve_to_run(&mut self, store: Option<&Store>, bytes: usize) -> Result<(), NoMemory> {
+        self.turn = turns::reserve_to_run(&self.running, store, bytes).await?;
+        Ok(())
     }
 
-    pub(super) fn end_run(&self) {
+    pub(super) fn end_run(&mut self) {
+        self.turn = None;
         self.running.set(0);
     }
 

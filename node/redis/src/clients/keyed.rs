@@ -370,8 +370,9 @@ impl<'a> Progress<'a> {
             return count;
         }
         let wait_max = self.repeated_until.since(self.origin.redis.calls().clock.now());
+        let store = self.origin.redis.store();
         let (count, reserved) =
-            self.allowances.reserve(&batches.as_slice()[..count], self.answer_bytes, wait_max).await;
+            self.allowances.reserve(store, &batches.as_slice()[..count], self.answer_bytes, wait_max).await;
         let Err(refusal) = reserved else { return count };
         for batch in batches.take(count) {
             self.fail(&batch.parts, &refusal.into());

@@ -1,63 +1,116 @@
-//! Spaces out the writes of a whole cluster whose copies take much of what a node has left of its budget.
+//! Lets one request of a whole cluster run at a time, if its copies take much of what a node has left of its budget.
 //!
-//! A node's pool lets one such write through at a time. But a node is also the owner and the holder for the writes of all other
-//! nodes, which arrive without a permit. So the owner of one fixed key gives each of them a time to begin.
+//! A node's pool lets one such request through at each stage. But a node is also the owner and the holder for the requests of all
+//! other nodes, whose copies arrive without a permit. So the owner of one fixed key gives each of them a turn.
+//!
+//! Waiting for a turn cannot deadlock, because a turn also ends by itself.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 use swimring_forwarder::Outcome;
-use swimring_membership::{Instant, codec};
+use swimring_membership::codec;
 use swimring_runtime::calls::{CallOptions, Calls};
-use swimring_runtime::lock::Lock;
 use swimring_runtime::service::{Entry, HandlerError, Request};
+use tokio::sync::{Mutex, watch};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::Store;
 use super::pool::{Permit, RUNNING_COPIES, WAIT_MAX};
 use crate::encode;
 
-/// Takes the length of a write, and answers for how many milliseconds it has to wait. It is its own key.
+/// Takes a [`Question`]. It is its own key.
 pub(crate) const SERVICE: &str = "swimring.turns";
-const ASKED_WITHIN: Duration = Duration::from_secs(1);
-/// Any node has room for several writes of this length.
-const SHORT_WRITE_BYTES: usize = 4 << 20;
+/// Any node has room for several requests of this length.
+const SHORT_REQUEST_BYTES: usize = 2 << 20;
+/// A request runs without a turn if so many of its length fit: those of several nodes, beside the one that has the turn.
+const AT_ONCE: usize = 8;
 /// The part of the program's share of the budget that one write may borrow. With it, a full node of 256 MiB takes the longest value.
 const UNUSED_BY_PROGRAM_BYTES: usize = 28 << 20;
-/// A turn of the longest value lasts until the allocator has returned its copies, which takes up to two seconds.
+/// If its node never ends a turn, it lasts as long as its request would take at this rate.
 const BYTES_PER_S: u64 = 6 << 20;
-/// A write that would wait for longer gets no turn of its own.
+/// A turn begins with a pause, in which the allocators can return the copies of the last one. It is 100 ms for the longest value.
+const PAUSED_BYTES_PER_S: u64 = 160 << 20;
 const TURN_WITHIN: Duration = Duration::from_secs(20);
+const ENDED_WITHIN: Duration = Duration::from_secs(1);
 
-/// The turns that one node has given out.
-#[derive(Debug, Default)]
+#[derive(Copy, Clone, Debug, Serialize, Deserialize)]
+enum Question {
+    /// Is answered with the number of the turn, once that has begun.
+    Begin {
+        bytes: u32,
+    },
+    End {
+        number: u64,
+    },
+}
+
+/// The turns that one node gives out.
 struct Turns {
-    last_ends: Instant,
+    /// Requests get this lock in the order of their arrival.
+    latest: Mutex<Given>,
+    /// The number of the last turn that its node has ended.
+    ended: watch::Sender<u64>,
+}
+
+struct Given {
+    number: u64,
+    expires: Instant,
 }
 
 impl Turns {
-    /// Returns how long a write of this length has to wait.
-    fn book(&mut self, now: Instant, bytes: u32) -> Duration {
-        let wait = self.last_ends.since(now);
-        if wait >= TURN_WITHIN {
-            return TURN_WITHIN;
+    fn new() -> Self {
+        Self { latest: Mutex::new(Given { number: 0, expires: Instant::now() }), ended: watch::Sender::new(0) }
+    }
+
+    async fn begin(&self, bytes: u32) -> u64 {
+        let mut latest = self.latest.lock().await;
+        let mut ended = self.ended.subscribe();
+        let has_ended = timeout_at(latest.expires, ended.wait_for(|number| *number == latest.number)).await.is_ok();
+        if has_ended && Instant::now() < latest.expires {
+            sleep(time_for(bytes, PAUSED_BYTES_PER_S)).await;
         }
-        self.last_ends = now + wait + Duration::from_millis(u64::from(bytes) * 1_000 / BYTES_PER_S);
-        wait
+        *latest = Given { number: latest.number + 1, expires: Instant::now() + time_for(bytes, BYTES_PER_S) };
+        latest.number
+    }
+
+    async fn answer(self: Arc<Self>, request: Request) -> Result<Bytes, HandlerError> {
+        match codec::decode(&request.body).map_err(|_| HandlerError::from("this is not a question about a turn"))? {
+            Question::Begin { bytes } => Ok(encode(&self.begin(bytes).await)),
+            Question::End { number } => {
+                self.ended.send_replace(number);
+                Ok(Bytes::new())
+            }
+        }
     }
 }
 
-pub(crate) fn service() -> Entry {
-    let turns = Arc::new(Lock::new(Turns::default()));
-    let answer = move |request: Request| {
-        let bytes = codec::decode::<u32>(&request.body).map_err(|_| HandlerError::from("this is not a length"));
-        let wait = bytes.map(|bytes| turns.lock().book(request.received, bytes));
-        std::future::ready(wait.map(|wait| encode(&(wait.as_millis() as u64))))
-    };
-    Entry::built_in(answer).quick().uncounted()
+fn time_for(bytes: u32, bytes_per_s: u64) -> Duration {
+    Duration::from_millis(u64::from(bytes) * 1_000 / bytes_per_s)
 }
 
-/// Why a long write does not run.
+pub(crate) fn service() -> Entry {
+    let turns = Arc::new(Turns::new());
+    Entry::built_in(move |request| Arc::clone(&turns).answer(request)).uncounted()
+}
+
+/// The turn of one request. It ends when this is dropped.
+pub struct Turn {
+    calls: Arc<Calls>,
+    number: u64,
+}
+
+impl Drop for Turn {
+    fn drop(&mut self) {
+        let (calls, number) = (Arc::clone(&self.calls), self.number);
+        // If this call fails, the turn expires.
+        self.calls.spawn(async move { _ = ask(&calls, Question::End { number }, ENDED_WITHIN).await });
+    }
+}
+
+/// Why a long request does not run.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
 #[expect(clippy::exhaustive_enums, reason = "only the packages of Swimring use it")]
 pub enum NoMemory {
@@ -67,47 +120,55 @@ pub enum NoMemory {
     TooLong,
 }
 
-/// Waits until a write of so many bytes may run: for its turn if it needs one, and for the memory of its copies.
-pub async fn reserve_to_run(running: &Permit, store: Option<&Store>, bytes: usize) -> Result<(), NoMemory> {
+/// Waits until a write of so many bytes may run: for the memory of its copies, and for its turn if it needs one.
+pub async fn reserve_to_run(running: &Permit, store: Option<&Store>, bytes: usize) -> Result<Option<Turn>, NoMemory> {
     let copy_bytes = RUNNING_COPIES * bytes;
-    let spare_bytes = running.pool().spare_bytes();
-    if copy_bytes > spare_bytes.saturating_add(UNUSED_BY_PROGRAM_BYTES) {
+    if copy_bytes > running.pool().spare_bytes().saturating_add(UNUSED_BY_PROGRAM_BYTES) {
         return Err(NoMemory::TooLong);
     }
-    let needs_turn = bytes > SHORT_WRITE_BYTES && 2 * copy_bytes > spare_bytes;
-    if needs_turn && let Some(calls) = store.and_then(Store::calls) {
-        let wait = book_turn(&calls, bytes).await.unwrap_or_default();
-        calls.clock.wait_until(calls.clock.now() + wait.min(TURN_WITHIN)).await;
+    if !running.reserve_within(copy_bytes, WAIT_MAX).await {
+        return Err(NoMemory::Busy);
     }
-    if running.reserve_within(copy_bytes, WAIT_MAX).await { Ok(()) } else { Err(NoMemory::Busy) }
+    take_if_needed(store, bytes).await
 }
 
-/// `None`: the owner runs an earlier release, or is failing over. The write then runs without a turn.
-async fn book_turn(calls: &Arc<Calls>, bytes: usize) -> Option<Duration> {
-    let length = encode(&u32::try_from(bytes).unwrap_or(u32::MAX));
-    let call = CallOptions::new(SERVICE, Bytes::from_static(SERVICE.as_bytes()), length, ASKED_WITHIN);
-    let Outcome::Ok(answer) = calls.call(call).await.outcome else { return None };
-    codec::decode(&answer).ok().map(Duration::from_millis)
+/// Waits for the turn of a command or a reply of so many bytes. `None`: it runs without one.
+pub async fn take_if_needed(store: Option<&Store>, bytes: usize) -> Result<Option<Turn>, NoMemory> {
+    let has_room = |store: &&Store| AT_ONCE * RUNNING_COPIES * bytes <= store.0.clients.pool.spare_bytes();
+    let tight = store.filter(|store| bytes > SHORT_REQUEST_BYTES && !has_room(store));
+    let Some(calls) = tight.and_then(Store::calls) else { return Ok(None) };
+    let asked_at = calls.clock.now();
+    let question = Question::Begin { bytes: u32::try_from(bytes).unwrap_or(u32::MAX) };
+    match ask(&calls, question, TURN_WITHIN).await.and_then(|answer| codec::decode(&answer).ok()) {
+        Some(number) => Ok(Some(Turn { calls, number })),
+        // The call has failed at its deadline, or just before.
+        None if calls.clock.now().since(asked_at) > TURN_WITHIN / 2 => Err(NoMemory::Busy),
+        // The owner runs an earlier release, or is failing over.
+        None => Ok(None),
+    }
+}
+
+async fn ask(calls: &Arc<Calls>, question: Question, within: Duration) -> Option<Bytes> {
+    let call = CallOptions::new(SERVICE, Bytes::from_static(SERVICE.as_bytes()), encode(&question), within);
+    if let Outcome::Ok(answer) = calls.call(call).await.outcome { Some(answer) } else { None }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const HALF_A_SECOND: u32 = BYTES_PER_S as u32 / 2;
+    const ONE_SECOND: u32 = BYTES_PER_S as u32;
 
-    #[test]
-    fn a_write_waits_until_the_turns_before_it_are_over() {
-        let mut turns = Turns::default();
-        let mut wait_ms = |now_ms| turns.book(Instant::from_millis(now_ms), HALF_A_SECOND).as_millis();
-        assert_eq!([1_000, 1_000, 1_100, 9_000].map(&mut wait_ms), [0, 500, 900, 0]);
-    }
-
-    #[test]
-    fn a_flood_of_writes_does_not_delay_those_after_it() {
-        let mut turns = Turns::default();
-        let waits = (0..1_000).map(|_| turns.book(Instant::ORIGIN, HALF_A_SECOND));
-        assert_eq!(waits.max(), Some(TURN_WITHIN));
-        assert_eq!(turns.book(Instant::ORIGIN + TURN_WITHIN, HALF_A_SECOND), Duration::ZERO);
+    #[tokio::test(start_paused = true)]
+    async fn a_turn_lasts_until_its_node_ends_it_or_it_expires() {
+        let turns = Turns::new();
+        let began = Instant::now();
+        turns.begin(ONE_SECOND).await;
+        assert_eq!(began.elapsed(), Duration::ZERO);
+        let second = turns.begin(ONE_SECOND).await;
+        assert_eq!(began.elapsed(), Duration::from_secs(1));
+        turns.ended.send_replace(second);
+        turns.begin(ONE_SECOND).await;
+        assert_eq!(began.elapsed(), Duration::from_secs(1) + time_for(ONE_SECOND, PAUSED_BYTES_PER_S));
     }
 }

@@ -4,7 +4,9 @@
 
 use std::time::Duration;
 
+use swimring_values::store::Store;
 use swimring_values::store::pool::{Permit, SHORT_REPLY_BYTES};
+use swimring_values::store::turns::{self, Turn};
 
 use super::batches::OwnerBatch;
 use crate::commands::refusal::OwnerRefusal;
@@ -20,11 +22,12 @@ pub(super) struct Allowances<'a> {
     /// What the permit holds for earlier commands.
     earlier_bytes: usize,
     is_reserved: bool,
+    turn: Option<Turn>,
 }
 
 impl<'a> Allowances<'a> {
     pub(super) fn new(permit: Option<&'a Permit>) -> Self {
-        Self { permit, earlier_bytes: permit.map_or(0, Permit::bytes), is_reserved: false }
+        Self { permit, earlier_bytes: permit.map_or(0, Permit::bytes), is_reserved: false, turn: None }
     }
 
     pub(super) fn of(&self, batch: &OwnerBatch<'_>) -> Option<usize> {
@@ -40,6 +43,7 @@ impl<'a> Allowances<'a> {
     /// Waits for the memory of the first batches. Returns how many that are, and why they cannot be sent.
     pub(super) async fn reserve(
         &mut self,
+        store: Option<&Store>,
         batches: &[OwnerBatch<'_>],
         answer_bytes: usize,
         wait_max: Duration,
@@ -58,8 +62,15 @@ impl<'a> Allowances<'a> {
             return (count, Err(OwnerRefusal::ReplyTooLong));
         }
         self.is_reserved = true;
+        self.turn = None;
         let is_in_time = !wait_max.is_zero() && permit.reserve_within(kept + REPLY_COPIES * allowed, wait_max).await;
-        (count, if is_in_time { Ok(()) } else { Err(OwnerRefusal::NeedsMemory(allowed)) })
+        let refusal = OwnerRefusal::NeedsMemory(allowed);
+        if !is_in_time {
+            return (count, Err(refusal));
+        }
+        let needed_bytes = batches[..count].iter().map(OwnerBatch::needed_bytes).sum();
+        let turn = turns::take_if_needed(store, needed_bytes).await;
+        (count, turn.map(|turn| self.turn = turn).map_err(|_| refusal))
     }
 
     /// Leaves in the permit what the replies take, until the connection has sent them.
