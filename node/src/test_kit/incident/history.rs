@@ -83,8 +83,8 @@ pub struct Operation {
     pub verb: Verb,
     pub time: Period,
     pub outcome: Outcome,
-    /// If its Redis client has given up or lost its connection: until when its node worked on it. A refusal that has
-    /// arrived by then counts as its outcome.
+    /// If its node has ended, or its Redis client has given up or lost its connection: until when its node worked on it. A
+    /// refusal that has arrived by then counts as its outcome.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unanswered_until: Option<Duration>,
     /// The value that it has read or built on, if its caller was told.

@@ -8,7 +8,7 @@ use crate::incident::client::{Answer, Request, StoredAccess};
 use crate::incident::history::{Found, Key, Operation, Outcome};
 use crate::incident::script::{Kind, Verb};
 
-/// Notes until when a node has worked on the commands of a client, if its process ends before they do.
+/// Notes until when a node has worked on an operation, if its process ends first.
 struct InFlight<'a> {
     stage: &'a Stage,
     /// `None` once the client has its answer.
@@ -49,7 +49,7 @@ impl Clients {
         let Some(request) = self.take_request(number, stored) else { return };
         let stage = &self.stage;
         let mut gap_reports = stage.gap_reports(&request.node, &request.key);
-        let mut in_flight = InFlight { stage, number: request.uses_redis().then_some(number) };
+        let mut in_flight = InFlight { stage, number: Some(number) };
         let mut answer = request.run().await;
         in_flight.number = None;
         if self.settings.has_small_stores && request.verb != Verb::Read {
