@@ -154,7 +154,7 @@ impl Runner {
     fn first_attempt(&self, program: &Program) -> Attempt {
         let is_long = program.scripts().any(|script| script.text.len() > QUICK_TEXT_BYTES_MAX);
         let tier = if is_long { Tier::Background } else { Tier::Quick };
-        let memory_bytes_max = MEMORY_BYTES_MAX.min(self.pool.request_bytes_max() / MEMORY_COPIES);
+        let memory_bytes_max = MEMORY_BYTES_MAX.min(self.pool.script_bytes_max() / MEMORY_COPIES);
         Attempt { tier, memory_bytes_max, seed: self.draw_seed(), refused: OrderedMap::new() }
     }
 

@@ -85,6 +85,11 @@ impl Pool {
         self.spare_bytes().max(REQUEST_BYTES_MIN)
     }
 
+    /// A script takes no turn, so it leaves half to the requests of the other stages, and to the messages for subscribers.
+    pub fn script_bytes_max(&self) -> usize {
+        (self.spare_bytes() / 2).max(REQUEST_BYTES_MIN)
+    }
+
     pub(super) fn spare_bytes(&self) -> usize {
         self.0.spare_bytes.load(Relaxed)
     }
