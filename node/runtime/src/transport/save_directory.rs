@@ -134,7 +134,12 @@ impl SaveDirectory for SavedFiles {
     }
 
     fn read(&self, name: &str, bytes: &mut Vec<u8>) -> io::Result<()> {
-        io::Read::read_to_end(&mut fs::File::open(self.path.join(name))?, bytes).map(drop)
+        let mut file = fs::File::open(self.path.join(name))?;
+        // Growing an empty buffer would copy all its capacity, and keep both for a moment.
+        if bytes.is_empty() && (bytes.capacity() as u64) < file.metadata()?.len() {
+            *bytes = Vec::new();
+        }
+        io::Read::read_to_end(&mut file, bytes).map(drop)
     }
 
     fn append(&self, name: &str, length: u64, bytes: &[u8]) -> io::Result<()> {

@@ -16,7 +16,7 @@ mod aside;
 pub(super) mod offline;
 mod reading;
 
-/// After so many bytes, the next file begins. A start reads one file at a time into memory.
+/// A batch that would take a file beyond so many bytes begins the next one. A start reads one file at a time into memory.
 const FILE_BYTES_MAX: u64 = 32 << 20;
 /// The same under a small budget.
 const FILE_BYTES_MIN: u64 = 4 << 20;
@@ -166,7 +166,8 @@ impl Files {
             self.keep_as(&name.to_string(), OUTDATED)?;
             self.obsolete.pop();
         }
-        if !std::mem::take(&mut self.is_open) {
+        let has_room = self.files.last().is_some_and(|file| file.bytes + batch.len() as u64 <= self.file_bytes_max);
+        if !std::mem::take(&mut self.is_open) || !has_room {
             let name = FileName { node: self.node.clone(), number: self.next_number, marker: self.system.seed() };
             self.next_number += 1;
             self.files.push(File::new(name, 0));
@@ -183,7 +184,7 @@ impl Files {
         let parts = Vec::from_iter(blocks.iter().map(|part| &**part));
         self.directory.append_parts(&file.name.to_string(), file.bytes, &parts)?;
         file.bytes += parts.iter().map(|part| part.len() as u64).sum::<u64>();
-        self.is_open = file.bytes < self.file_bytes_max;
+        self.is_open = true;
         if ends_rewrite { self.end_rewrite() } else { Ok(()) }
     }
 
