@@ -377,7 +377,9 @@ impl Start {
     fn own_coverage(&self, round: &Round<'_>, resumption: &Resumption) -> Option<Coverage> {
         let own = round.own.saved.iter().find(|saved| saved.node == self.name && !saved.facts.is_damaged)?;
         let me = self.id_of(&self.name)?;
-        let lost_at = resumption.losses.outages.iter().filter_map(|outage| outage.heard_at(me));
+        // A process that was lost while it read these files has added nothing to them.
+        let as_holder = resumption.losses.outages.iter().filter(|outage| outage.has_in_a_ring(me));
+        let lost_at = as_holder.filter_map(|outage| outage.heard_at(me));
         let was_needed_at_stop = resumption.lacking.contains_key(&me) && resumption.has_owned_keys(me);
         let mut needed = lost_at.chain(was_needed_at_stop.then_some(resumption.served_until));
         // The last process may have crashed while the cluster was starting, before its first checkpoint.

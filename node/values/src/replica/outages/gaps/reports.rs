@@ -48,7 +48,11 @@ impl OutageReport {
 
     /// Whether it is ongoing, and this member has owned keys in it.
     pub(crate) fn involves(&self, node: NodeId) -> bool {
-        !self.is_over && self.rings.iter().flatten().any(|member| member.id == node)
+        !self.is_over && self.has_in_a_ring(node)
+    }
+
+    pub(crate) fn has_in_a_ring(&self, node: NodeId) -> bool {
+        self.rings.iter().flatten().any(|member| member.id == node)
     }
 
     /// Whether it is ongoing, and values with so many copies would be missing without these members.
