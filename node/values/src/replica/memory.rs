@@ -42,9 +42,20 @@ impl<W> Replica<W> {
 
     /// Charges the budget with all that is not an entry. The buffers of clients have their own part of it.
     pub(crate) fn follow_memory(&mut self, connection_bytes: usize, resident_bytes: Option<usize>) {
-        let other_bytes = self.log_bytes() + self.transfer_bytes() + connection_bytes;
+        self.housekeeping.connection_bytes = connection_bytes;
+        let other_bytes = self.other_bytes();
         let entries = &mut self.stored.entries;
         entries.budget.follow(entries.sums.memory(), other_bytes, resident_bytes);
+    }
+
+    /// What a transfer had staged at the last measurement may be entries by now, and must not count twice.
+    pub(super) fn recount_memory(&mut self) {
+        let other_bytes = self.other_bytes();
+        self.stored.entries.budget.lower_other_bytes(other_bytes);
+    }
+
+    fn other_bytes(&self) -> usize {
+        self.log_bytes() + self.transfer_bytes() + self.housekeeping.connection_bytes
     }
 
     /// The changes that wait for the disk or for replicas.

@@ -31,6 +31,8 @@ pub(super) struct Housekeeping {
     /// The writes at this key hash are those of a step that has its room already.
     admitted: Option<KeyHash>,
     refused_writes: u64,
+    /// At the last measurement.
+    pub(super) connection_bytes: usize,
     draw_cursor: DrawCursor,
     demands: Demands,
     releasing: Releasing,

@@ -53,6 +53,7 @@ impl<W> Replica<W> {
     /// A store that is far above its limits, as after the death of another node, frees twice what each write adds. So no write
     /// takes long.
     pub(super) fn make_own_room(&mut self, now: Instant, key_hash: KeyHash, growth: Room) -> Result<(), Full> {
+        self.recount_memory();
         let mut freed = Room::default();
         while !self.stored.entries.fits(growth, Level::Clients) {
             let entries = &self.stored.entries;
@@ -132,6 +133,7 @@ impl<W> Replica<W> {
 
     /// Has some values evicted, if replicas have taken the store beyond the level of clients. Returns whether more have to go.
     pub(super) fn relieve(&mut self, now: Instant) -> bool {
+        self.recount_memory();
         for _ in 0..EVICTED_AT_ONCE {
             if self.poll_relief_timeout(now).is_none_or(|at| at > now) {
                 return false;

@@ -150,6 +150,11 @@ impl Budget {
         self.uncounted_bytes = resident.saturating_sub(counted);
     }
 
+    /// For what has shrunk since [`follow`](Self::follow).
+    pub(crate) fn lower_other_bytes(&mut self, bytes: usize) {
+        self.other_bytes = self.other_bytes.min(bytes);
+    }
+
     /// Whether so much is uncounted that it takes the reserve, or soon will.
     pub(crate) fn lacks_uncounted_memory(self, entry_bytes: usize) -> bool {
         let tolerated = self.percent(TOLERATED_PERCENT);
