@@ -238,9 +238,11 @@ impl<'a> Case<'a> {
         let may_serve_in_gap = !self.run.settings.has_majority_rule || !self.reader.is_done();
         if self.write.verb == Verb::Delete && self.may_be_refilled() {
             Some(Rule::OldFiles)
+        } else if self.is_saved_by_no_node() {
+            Some(Rule::LastSecond)
         } else if all_holders(&|holder| self.has_lost_files(holder)) {
             Some(Rule::HoldersLost)
-        } else if all_holders(&is_gone) || self.is_saved_by_no_node() {
+        } else if all_holders(&is_gone) {
             Some(Rule::LastSecond)
         } else {
             let is_only_hidden = |holder| !self.miss.is_loss && self.has_crashed_as_new_holder(holder);
