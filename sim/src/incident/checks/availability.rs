@@ -89,7 +89,8 @@ fn rule_for(run: &Circumstances<'_>, changes: &[Change], operation: &Operation) 
     match operation.outcome {
         Outcome::Full => {
             let is_full = full_stores::has_full_holder(run, operation, &operation.time_in_flight());
-            (is_full || full_stores::has_crashed_full_holder(run, operation)).then_some(Rule::StoreFull)
+            let was_full = full_stores::has_crashed_full_holder(run, operation);
+            (is_full || was_full || full_stores::has_full_joiner(run, operation)).then_some(Rule::StoreFull)
         }
         Outcome::MayBeMissing if operation.is_in_gap => Some(Rule::Gap),
         _ if is_job_in_gap(run, operation) => Some(Rule::Gap),

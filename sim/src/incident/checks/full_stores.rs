@@ -40,6 +40,12 @@ pub(super) fn has_crashed_full_holder(run: &Circumstances<'_>, operation: &Opera
     holders(run, key, &operation.time).iter().any(has_crashed_full)
 }
 
+/// Whether a node that is joining was full. It gets the replicas of its keys before any ring shows it.
+pub(super) fn has_full_joiner(run: &Circumstances<'_>, operation: &Operation) -> bool {
+    let mut nodes = run.around(&operation.time).iter().flat_map(|now| &now.nodes);
+    nodes.any(|node| node.process == Process::Running && !node.is_ready && node.is_nearly_full)
+}
+
 fn holders(run: &Circumstances<'_>, key: usize, period: &Period) -> Nodes {
     let states = run.around(period).iter().flat_map(|now| &now.nodes);
     let of_views = states.flat_map(|state| run.holders(state, key));

@@ -18,6 +18,13 @@ fn only_a_full_holder_refuses_a_write() {
 }
 
 #[test]
+fn a_joiner_refuses_a_write_only_if_it_is_full() {
+    let joining = || Story::of(SMALL).change(&[N3], |node| node.is_ready = false);
+    joining().fill(&[N3]).fail(N1, Outcome::Full).assert_allowed_by(Rule::StoreFull);
+    joining().fail(N1, Outcome::Full).assert_violates(Property::Serves);
+}
+
+#[test]
 fn a_crashed_holder_refuses_a_write_only_if_it_was_full() {
     let refused = |story: Story| {
         let crashed = story.at(10).crash(&[N2]).change(&[N2], |node| node.is_nearly_full = false);
