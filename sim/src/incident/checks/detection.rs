@@ -38,7 +38,17 @@ pub(super) fn changes(run: &Circumstances<'_>) -> Vec<Change> {
             changes.push(change_at(run, after.period.start, &nodes));
         }
     }
+    changes.extend(first_calls_beside_impaired_members(run).map(|at| change_at(run, at, &Nodes::new())));
     changes
+}
+
+/// When a cluster that has waited for saved values begins to serve, with a member that has to be ejected. Only calls show that.
+fn first_calls_beside_impaired_members(run: &Circumstances<'_>) -> impl Iterator<Item = Duration> {
+    let waits = run
+        .history
+        .periods(|now| now.nodes.iter().any(|node| node.awaits_nodes) && !now.nodes.iter().any(|node| node.is_ready));
+    let ends = waits.into_iter().filter(|(_, is_waiting)| *is_waiting).map(|(wait, _)| wait.end);
+    ends.filter(|at| run.phases.iter().any(|phase| phase.period.contains(at) && needs_ejection(phase)))
 }
 
 /// `crashed`: the nodes that have crashed or restarted just then.

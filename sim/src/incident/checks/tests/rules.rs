@@ -38,6 +38,17 @@ fn a_stuck_member_is_ejected_within_fifteen_seconds() {
 }
 
 #[test]
+fn the_time_for_an_ejection_begins_when_the_cluster_serves() {
+    let stuck = || {
+        let waiting = Story::of(SAVING).change(ALL, |node| (node.awaits_nodes, node.is_ready) = (true, false));
+        let stuck = waiting.at(10).change(&[N1], |node| node.process = Process::Stuck);
+        stuck.at(30).change(ALL, |node| (node.awaits_nodes, node.is_ready) = (false, true))
+    };
+    stuck().at(44).fail(N2, Outcome::Unknown).assert_allowed_by(Rule::Detection);
+    stuck().at(46).fail(N2, Outcome::Unknown).assert_violates(Property::Serves);
+}
+
+#[test]
 fn an_unready_node_fails_only_its_own_callers_and_keys() {
     let unready = |node| Story::of(DEFAULT).change(&[node], |node| node.is_ready = false);
     unready(N3).fail(N3, Outcome::NotExecuted).assert_allowed_by(Rule::NotReady);
