@@ -35,6 +35,7 @@ known_faults! {
     StartBeforeACutMakesTwoOwners,
     DriftingClockExpiresCalls,
     ReturningLeaverHidesALoss,
+    RestartedHolderForgetsWhatItLacks,
     SecondPartitionHidesAConflict,
 }
 
