@@ -42,7 +42,8 @@ pub(super) fn has_crashed_full_holder(run: &Circumstances<'_>, operation: &Opera
 
 /// Whether a node that is joining was full. It gets the replicas of its keys before any ring shows it.
 pub(super) fn has_full_joiner(run: &Circumstances<'_>, operation: &Operation) -> bool {
-    let mut nodes = run.around(&operation.time).iter().flat_map(|now| &now.nodes);
+    let recently = operation.time.start.saturating_sub(ROOM_KNOWN_WITHIN)..operation.time.end;
+    let mut nodes = run.around(&recently).iter().flat_map(|now| &now.nodes);
     nodes.any(|node| node.process == Process::Running && !node.is_ready && node.is_nearly_full)
 }
 
