@@ -157,15 +157,3 @@ fn very_long_requests_wait_for_the_turn_of_another_node_and_a_write_that_cannot_
         assert!(has_code(&refusal, "OOM"), "{refusal:?}");
     });
 }
-
-#[test]
-fn a_script_leaves_half_of_the_spare_memory_to_other_clients() {
-    crate::seeds([0]).run(async |sim| {
-        Stores::start_with(&sim, 1, || Store::with_memory(96 << 20), MODES[0]).await;
-        let script = "return #string.rep(string.rep('x', 1000000), ARGV[1])";
-        let mut client = Client::of(&sim, 0);
-        assert_eq!(client.run(&["EVAL", script, "0", "20"]).await, Reply::Integer(20_000_000));
-        let refusal = client.run(&["EVAL", script, "0", "30"]).await;
-        assert!(has_code(&refusal, "ERR"), "{refusal:?}");
-    });
-}

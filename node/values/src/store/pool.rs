@@ -277,6 +277,15 @@ impl Drop for Waiting<'_> {
 mod tests {
     use super::*;
 
+    #[test]
+    fn a_script_leaves_half_of_the_spare_memory_to_other_clients() {
+        let pool = Pool::default();
+        pool.note_spare(100 << 20);
+        assert_eq!(pool.script_bytes_max(), 50 << 20);
+        pool.note_spare(0);
+        assert_eq!(pool.script_bytes_max(), REQUEST_BYTES_MIN);
+    }
+
     #[tokio::test(start_paused = true)]
     async fn a_process_near_its_budget_delays_long_requests_briefly_and_refuses_none() {
         let pool = Pool::default();
