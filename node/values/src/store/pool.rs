@@ -94,6 +94,11 @@ impl Pool {
         self.0.spare_bytes.load(Relaxed)
     }
 
+    /// At least what the writes of clients leave of the budget. Replicas and logs take a part of that, mostly for a moment.
+    pub(super) fn usual_spare_bytes(&self) -> usize {
+        self.spare_bytes().max(2 * self.capacity())
+    }
+
     pub(super) fn taken(&self) -> usize {
         self.0.state.lock().ledger.taken()
     }
