@@ -104,7 +104,8 @@ pub struct Turn {
 
 impl Drop for Turn {
     fn drop(&mut self) {
-        let (calls, number) = (Arc::clone(&self.calls), self.number);
+        let calls = Arc::clone(&self.calls);
+        let number = self.number;
         // If this call fails, the turn expires.
         self.calls.spawn(async move { _ = ask(&calls, Question::End { number }, ENDED_WITHIN).await });
     }
