@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use smallvec::SmallVec;
 use swimring_forwarder::wire::LANE_BODY_BYTES_MAX;
-use swimring_membership::ordered::OrderedSet;
+use swimring_membership::ordered::{OrderedMap, OrderedSet};
 use swimring_membership::{Instance, Instant, NodeId};
 use swimring_ring::KeyHash;
 
@@ -26,6 +26,8 @@ use crate::replica::stored::{Access, FRAME_BYTES, Stored, VersionRef, WriteOptio
 /// If a copy takes this much longer than two round trips, the next node gets one as well. So callers do not notice that a node has died.
 /// The second round trip is for repeating a lost packet.
 const SPREAD_AFTER: Duration = Duration::from_millis(100);
+/// A long copy gets as much more time as it takes at this rate. Each spare one takes its length in memory, here and twice there.
+const LATE_BELOW_BYTES_PER_S: u64 = 5 << 20;
 /// Most further nodes that get a copy.
 const SPREAD_MAX: usize = 3;
 /// Most bytes of small changes in one message. It then travels on a lane, ahead of large bodies.
@@ -222,7 +224,15 @@ impl<W> Moving<W> {
 
     /// Sends the changes that take too long to further nodes.
     pub(super) fn spread_pending(&mut self, now: Instant, stored: &mut Stored<W>) {
-        let is_late = |pending: &Pending<W>| now.since(pending.sent) >= SPREAD_AFTER && self.is_late(now, pending);
+        let is_overdue = |pending: &Pending<W>| now.since(pending.sent) >= SPREAD_AFTER;
+        // The changes at one key hash are late together. Otherwise a spare copy would have a receipt without its write.
+        let mut bytes: OrderedMap<KeyHash, usize> = OrderedMap::new();
+        for key in self.awaited.pending.keys_where(is_overdue) {
+            let pending = self.awaited.pending.get(&key).expect("it was just found");
+            *bytes.entry(pending.key_hash).or_default() += self.bytes_to_holders(stored, pending);
+        }
+        let is_late =
+            |pending: &Pending<W>| is_overdue(pending) && self.is_late(now, pending, bytes[&pending.key_hash]);
         for key in self.awaited.pending.keys_where(is_late) {
             // The majority may have been confirmed since a spare copy was.
             self.release_copied(now, stored, key);
@@ -230,11 +240,20 @@ impl<W> Moving<W> {
         }
     }
 
-    /// Whether a change takes longer than the distance and the queues of its holders explain.
-    fn is_late(&self, now: Instant, pending: &Pending<W>) -> bool {
+    /// The length of the longest message that a holder gets for a change.
+    fn bytes_to_holders(&self, stored: &Stored<W>, &Pending { key_hash, change, copies, .. }: &Pending<W>) -> usize {
+        let Some(entry) = stored.entries.get_by_number(change.group.into(), change.key) else { return 0 };
+        let holders = self.holders(key_hash, copies);
+        holders.iter().filter_map(|node| Some(self.peers.get(node)?.bytes_of(entry))).max().unwrap_or(0)
+    }
+
+    /// Whether a change takes longer than so many bytes, and the distance and the queues of its holders explain.
+    fn is_late(&self, now: Instant, pending: &Pending<W>, bytes: usize) -> bool {
         let holders = self.holders(pending.key_hash, pending.copies);
         let mut peers = holders.iter().filter_map(|node| self.peers.get(node));
-        let patience = SPREAD_AFTER + 2 * peers.clone().map(Peer::round_trip).max().unwrap_or_default();
+        let round_trip = peers.clone().map(Peer::round_trip).max().unwrap_or_default();
+        let sending = Duration::from_millis(bytes as u64 * 1_000 / LATE_BELOW_BYTES_PER_S);
+        let patience = SPREAD_AFTER + 2 * round_trip + sending;
         // If it only waits for its turn at nodes that answer, further copies would make the queues longer.
         let is_queued = pending.spread == 0
             && peers.clone().all(|peer| now.since(peer.answered) < patience)

@@ -97,6 +97,22 @@ fn a_spare_copy_has_the_unchanged_siblings_too() {
 }
 
 #[test]
+fn a_long_write_gets_its_spare_copy_later_and_as_a_whole() {
+    let mut accounts = Accounts::new();
+    let Accounts { owner, holder, .. } = accounts;
+    accounts.cluster.nodes[holder].is_paused = true;
+    let began = accounts.cluster.now;
+    let options = WriteOptions { copies: 1, awaits_copies: true, ..WriteOptions::default() };
+    accounts.store(owner).put(began, key_hash(0), KeyValue::new(b"long", &[0; 900_000]), options).unwrap();
+    accounts.write("a");
+    accounts.exchange_and_check(|accounts| {
+        let is_early = accounts.cluster.now.since(began) < Duration::from_millis(250);
+        assert!(!is_early || accounts.keys_at_third() == 0);
+    });
+    assert!(accounts.keys_at_third() >= 2);
+}
+
+#[test]
 fn a_spare_copy_is_dropped_as_a_whole_although_a_part_is_outdated() {
     let mut accounts = Accounts::with_spare_copy();
     accounts.cluster.nodes[accounts.holder].is_paused = false;
