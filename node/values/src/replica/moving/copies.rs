@@ -59,6 +59,15 @@ pub(super) struct Copies<'a> {
     pub(super) options: RequestOptions,
 }
 
+/// One item of [`Copies`].
+struct Arrival<'a> {
+    /// Its position in the request.
+    number: u32,
+    item: &'a Item<'a>,
+    content: Option<KeyValue>,
+    owner: Option<NodeId>,
+}
+
 /// The changes for whose copies callers wait.
 #[derive(Debug)]
 pub(super) struct AwaitedCopies<W> {
@@ -553,16 +562,18 @@ impl<W> Moving<W> {
         let mut lacks_room = false;
         stored.entries.prefetch(items.iter().map(|item| (KeyHash(item.place), item.key.0)));
         self.prefetch_holders(items.iter().map(Item::key_hash));
-        // Each lookup misses the cache. In a loop of their own, the lookups wait for the memory at the same time.
-        let owners: SmallVec<[Option<NodeId>; 16]> = items.iter().map(|item| self.owner(item.key_hash())).collect();
-        let mut contents = contents.into_iter();
+        let mut refused_hashes = OrderedSet::new();
         // The sender may not know yet that this node gives up its keys. What it sends now has to move on.
         let me = self.config.me;
         let is_leaving =
             self.view.as_ref().is_some_and(|view| view.ring.members().iter().all(|member| member.id != me));
-        for ((item, owner), number) in items.iter().zip(owners).zip(0..) {
-            let content = contents.next();
+        for Arrival { number, item, content, owner } in self.receipts_last(items, contents) {
             let key_hash = item.key_hash();
+            // After a failover, this node would answer a retry from the receipt of a write that it does not have.
+            if item.is_receipt() && refused_hashes.contains(&key_hash) {
+                refused.push(number);
+                continue;
+            }
             let is_mine = owner == Some(self.config.me);
             // Copies come from the owner, and entries that have moved go to it. Otherwise one of the two nodes has an outdated ring.
             let is_expected = is_mine || owner == Some(from.node);
@@ -626,9 +637,12 @@ impl<W> Moving<W> {
                     let room = Room { entries: 1, bytes: item.key.0.len() + item.value.0.len() };
                     lacks_room |= !is_admitted && !stored.entries.fits(room, Level::WholeReserve);
                     refused.push(number);
+                    refused_hashes.insert(key_hash);
                 }
             }
         }
+        refused.sort_unstable();
+        outdated.sort_unstable();
         let mut response = encode(&Response::Copied { time: stored.time(now), refused, outdated });
         let vacancy = match lacks_room {
             true if stored.makes_room() => Vacancy::Scarce,
@@ -637,6 +651,20 @@ impl<W> Moving<W> {
         };
         Appended::encode_for_copies(conflicts, vacancy, &mut response);
         response
+    }
+
+    fn receipts_last<'a>(&self, items: &'a [Item<'a>], contents: Vec<KeyValue>) -> SmallVec<[Arrival<'a>; 16]> {
+        let mut contents = contents.into_iter();
+        // Each lookup of an owner misses the cache. In a loop of their own, the lookups wait for the memory at the same time.
+        let arrival = |(item, number): (&'a Item<'a>, u32)| Arrival {
+            number,
+            item,
+            content: contents.next(),
+            owner: self.owner(item.key_hash()),
+        };
+        let mut arrivals: SmallVec<[Arrival<'a>; 16]> = items.iter().zip(0..).map(arrival).collect();
+        arrivals.sort_by_key(|arrival| arrival.item.is_receipt());
+        arrivals
     }
 
     /// Whether a node that has an entry of this owner, and is no holder, still has to keep it.

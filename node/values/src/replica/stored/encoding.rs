@@ -55,6 +55,11 @@ impl<'a> Item<'a> {
         Change { place: self.key_hash(), content, version, expires, writes, copies, is_deleted }
     }
 
+    /// See [`receipts`](super::receipts).
+    pub(crate) fn is_receipt(&self) -> bool {
+        self.is_deleted && !self.value.0.is_empty()
+    }
+
     /// Whether it has a value that has not expired.
     pub(crate) fn is_live(&self) -> bool {
         !self.is_deleted && self.ttl_ms != Some(0)

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::replica::stored::budget::Budget;
+use crate::replica::stored::receipts::{Recalled, WriteId};
 
 /// Three nodes, of which two have the keys `a`, `b` and `c` of one key hash.
 struct Accounts {
@@ -163,6 +164,25 @@ fn a_holder_without_room_for_a_later_version_drops_the_earlier_one() {
     accounts.cluster.deliver_all();
     assert!(accounts.store(holder).get(now, key_hash(0), b"a").is_none());
     assert!(accounts.store(holder).get(now, key_hash(0), b"b").is_some());
+}
+
+#[test]
+fn a_node_without_room_for_a_write_does_not_take_its_receipt() {
+    let mut accounts = Accounts::new();
+    let Accounts { owner, holder, .. } = accounts;
+    accounts.shrink(holder);
+    let now = accounts.cluster.now;
+    let options = WriteOptions { copies: 1, ..WriteOptions::default() };
+    let id = WriteId { process: 1, slot: 0, number: 2 };
+    accounts.store(owner).remember(now, key_hash(0), id, b"OK", 1);
+    accounts.store(owner).put(now, key_hash(0), KeyValue::new(b"long", &[0; 200_000]), options).unwrap();
+    accounts.cluster.pump(owner);
+    accounts.cluster.deliver_all();
+    assert_eq!(accounts.store(holder).entries().recall(key_hash(0), id), Recalled::Nothing);
+
+    accounts.store(holder).set_budget(Budget::UNLIMITED);
+    accounts.exchange_and_check(|_| {});
+    assert_eq!(accounts.store(holder).entries().recall(key_hash(0), id), Recalled::Answer(b"OK"));
 }
 
 #[test]
