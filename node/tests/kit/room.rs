@@ -83,15 +83,15 @@ pub(super) fn has_code(reply: &Reply, code: &str) -> bool {
     matches!(reply, Reply::Error(text) if text.starts_with(code))
 }
 
-/// A prefix of keys with this owner and this holder.
-fn tag_at(sim: &Sim, holders: [usize; 2]) -> String {
+/// A prefix of keys that go to these nodes, the owner first.
+fn tag_at<const COUNT: usize>(sim: &Sim, holders: [usize; COUNT]) -> String {
     let node = sim.node(holders[0]);
     let wanted = holders.map(|number| sim.node(number).id());
     let is_there = |tag: &String| {
         let view = node.view();
-        view.ring().owners(node.hash(tag.as_bytes()), 2).iter().map(|owner| owner.id).eq(wanted)
+        view.ring().owners(node.hash(tag.as_bytes()), COUNT).iter().map(|owner| owner.id).eq(wanted)
     };
-    format!("{{{}}}", (0..1_000).map(|number| format!("q{number}")).find(is_there).expect("each pair has some keys"))
+    format!("{{{}}}", (0..1_000).map(|number| format!("q{number}")).find(is_there).expect("each order has some keys"))
 }
 
 #[test]
@@ -209,6 +209,31 @@ fn a_node_leaves_a_full_cluster_and_says_that_replicas_are_missing() {
         });
         sim.leave(2).await;
         assert_eq!(client.count_present("value", 0..stored).await, stored);
+    });
+}
+
+#[test]
+fn a_holder_remembers_through_a_restart_whose_replicas_it_lacks() {
+    crate::seeds([0]).run(async |sim| {
+        let stores = Stores::default();
+        let made = stores.clone();
+        let app = move |number, builder: Builder| {
+            let store = Store::with_memory(if number == 0 { BUDGET / 8 } else { BUDGET }).saved_in("/values");
+            made.0.lock().insert(number, store.clone());
+            builder.store(store)
+        };
+        sim.launch(4, app).await;
+        sim.settled().await;
+        let tag = tag_at(&sim, [1, 3, 0]);
+        Client::of(&sim, 1).fill(&tag, 4_000).await;
+        sim.leave(3).await;
+        sleep(5 * SECOND).await;
+
+        sim.kill(0).await;
+        sim.restart_without_state(1).await;
+        sim.restart(0).await;
+        sleep(20 * SECOND).await;
+        assert_eq!(stores.of(0).gap_members(), ["n1"]);
     });
 }
 

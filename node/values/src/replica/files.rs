@@ -8,7 +8,6 @@ use swimring_membership::ordered::OrderedMap;
 use super::Replica;
 use super::mode::Mode;
 use super::moving::Moving;
-use super::outages::Losses;
 use super::saving::blocks::Batch;
 use super::saving::reading::Reader;
 use super::saving::start::{Resumption, StartStatus};
@@ -30,10 +29,7 @@ impl<W> Replica<W> {
         if !self.stored.past.has_files {
             status.history = self.stored.history(now);
             status.downtime = self.stored.past.downtime;
-            status.addendum.losses = Losses {
-                outages: self.mode.outages().gaps().told(now),
-                missing: self.mode.outages().missing().told(now),
-            };
+            status.addendum.losses = self.mode.outages().told(now);
         }
         status
     }

@@ -29,7 +29,8 @@ pub(super) fn losses() -> Losses {
     let mut gaps = Gaps::default();
     gaps.note_ring(Instant::ORIGIN, &ring);
     gaps.note_lost(Instant::ORIGIN, node, &Lost { name: "a".into(), life: 8, heard_at: 9 });
-    Losses { outages: gaps.told(Instant::ORIGIN), missing: vec![(Instance { node, life: 8 }, 10)] }
+    let missing = vec![(Instance { node, life: 8 }, 10)];
+    Losses { outages: gaps.told(Instant::ORIGIN), missing, ..Losses::default() }
 }
 
 #[test]
@@ -63,7 +64,7 @@ fn the_ring_of_a_handover_follows_the_options_of_0_1_4() {
 
 #[test]
 fn the_fields_after_a_response_keep_their_bytes() {
-    let Losses { outages, missing } = losses();
+    let Losses { outages, missing, .. } = losses();
     let appended = Appended {
         missing,
         history: History { since: 3, forgotten: 4 },

@@ -69,6 +69,9 @@ pub(crate) struct Losses {
     /// Includes the present ring, even if no member is lost under it.
     pub(super) outages: Vec<OutageReport>,
     pub(super) missing: Vec<Told>,
+    /// The owners whose replicas the store has refused. It tells only its own files, in a note of its own.
+    #[serde(skip)]
+    pub(super) refused: OrderedSet<NodeId>,
 }
 
 impl Outages {
@@ -254,7 +257,24 @@ impl Outages {
 
     /// This store has had no room for a replica of this owner.
     pub(super) fn note_refused(&mut self, owner: NodeId) {
-        self.gaps.note_refused(owner);
+        if self.gaps.note_refused(owner) {
+            self.revision += 1;
+        }
+    }
+
+    /// An earlier process of this node has refused the replicas of these owners, which may have been lost since.
+    pub(super) fn continue_refusals(&mut self, owners: &OrderedSet<NodeId>) {
+        self.gaps.continue_refusals(owners);
+    }
+
+    /// What to tell a store that starts.
+    pub(super) fn told(&self, now: Instant) -> Losses {
+        Losses { outages: self.gaps.told(now), missing: self.missing.told(now), refused: OrderedSet::new() }
+    }
+
+    /// What to tell the files.
+    pub(super) fn saved(&self, now: Instant) -> Losses {
+        Losses { outages: self.gaps.saved(now), missing: self.missing.told(now), refused: self.gaps.refused_owners() }
     }
 
     pub(super) fn silent_seeds(&mut self) -> &mut SilentSeeds {

@@ -12,7 +12,7 @@ use self::blocks::{Batch, Trailer};
 use self::notes::{Moment, Stamp};
 use self::rewrite::{PIECE_BYTES, Rewrite};
 use self::taking::UnsetClock;
-use super::outages::{Losses, Outages};
+use super::outages::Outages;
 use super::stored::Stored;
 use super::stored::durability::SavePolicy;
 use super::stored::log::Checkpoint;
@@ -182,8 +182,7 @@ impl Saving {
         let coverage = Coverage { until: self.logged_until, ..stored.past.coverage.unwrap_or_default() };
         let stamp = Stamp { written, coverage, files: Vec::new() };
         let has_new_losses = self.saved_revision.replace(outages.revision()) != Some(outages.revision());
-        let losses =
-            has_new_losses.then(|| Losses { outages: outages.gaps().saved(now), missing: outages.missing().told(now) });
+        let losses = has_new_losses.then(|| outages.saved(now));
         let trailer = Trailer {
             stamp,
             losses,

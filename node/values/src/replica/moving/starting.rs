@@ -84,6 +84,7 @@ impl<W> Moving<W> {
         if let Some(view) = &self.view {
             self.outages.hear(now, &view.ring, losses.outages);
         }
+        self.outages.continue_refusals(&losses.refused);
         for node in lacking {
             self.outages.note_lacking(now, node);
         }

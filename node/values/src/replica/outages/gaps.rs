@@ -308,8 +308,22 @@ impl Gaps {
         }
     }
 
-    pub(super) fn note_refused(&mut self, owner: NodeId) {
-        self.refused.insert(owner);
+    /// Returns whether that is news.
+    pub(super) fn note_refused(&mut self, owner: NodeId) -> bool {
+        self.refused.insert(owner)
+    }
+
+    pub(super) fn continue_refusals(&mut self, owners: &OrderedSet<NodeId>) {
+        self.refused.extend(owners.iter().copied());
+        for outage in &mut self.outages {
+            outage.without_replicas.extend(owners.iter().copied().filter(|owner| outage.lost.contains_key(owner)));
+        }
+    }
+
+    /// The present and the lost owners whose replicas this store lacks.
+    pub(super) fn refused_owners(&self) -> OrderedSet<NodeId> {
+        let lost = self.outages.iter().flat_map(Outage::lost_without_replicas);
+        self.refused.iter().copied().chain(lost).collect()
     }
 
     /// Notes that all values are where this ring wants them, including those that members have brought back.

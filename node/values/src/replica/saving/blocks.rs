@@ -54,6 +54,9 @@ impl Batch {
         Note::Stamp(Stamp { files, ..self.trailer.stamp }).encode(&mut trailer);
         if let Some(losses) = &self.trailer.losses {
             Note::Losses(losses.clone()).encode(&mut trailer);
+            if !losses.refused.is_empty() {
+                Note::Refused(losses.refused.clone()).encode(&mut trailer);
+            }
         }
         if let Some(seal) = &self.trailer.seal {
             Note::Seal(seal.clone()).encode(&mut trailer);

@@ -1,6 +1,6 @@
 //! The bytes that releases since 0.1.3 have added to saved files, and to what starting nodes say about them. They never change.
 
-use swimring_membership::codec;
+use swimring_membership::{NodeId, codec};
 
 use super::notes::{Moment, Note};
 use super::start::{Addendum, Facts, Saved, StartStatus};
@@ -22,6 +22,11 @@ fn assert_golden_note(note: Note, bytes: &[u8]) {
 #[test]
 fn a_note_of_losses_keeps_its_bytes() {
     assert_golden_note(Note::Losses(losses()), &[&[2, 0, 26, 0x80, 1][..], OUTAGES, MISSING].concat());
+}
+
+#[test]
+fn a_note_of_refused_replicas_keeps_its_bytes() {
+    assert_golden_note(Note::Refused([NodeId::from_u128(7)].into()), &[2, 0, 4, 0x80, 6, 1, 7]);
 }
 
 #[test]

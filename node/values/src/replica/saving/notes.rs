@@ -4,7 +4,9 @@
 //! without any effect.
 
 use serde::{Deserialize, Serialize};
+use swimring_membership::NodeId;
 use swimring_membership::codec::{self, Slice};
+use swimring_membership::ordered::OrderedSet;
 
 use crate::replica::outages::Losses;
 use crate::replica::stored::durability::Seal;
@@ -25,6 +27,8 @@ pub(super) enum Note {
     Lineage(Lineage),
     /// Since 0.1.7. The log writes these.
     Repeats(RepeatedValue),
+    /// Since 0.1.7. It completes the note of losses before it.
+    Refused(OrderedSet<NodeId>),
 }
 
 /// Precedes each checkpoint.

@@ -140,6 +140,7 @@ impl Reader {
                 Record::Patch(item, base) => self.replay_patch(&item, base),
                 Record::Remove(key_hash, key) => match Note::decode(&record) {
                     Some(Note::Losses(losses)) => self.losses = Some(losses),
+                    Some(Note::Refused(owners)) => self.losses.get_or_insert_default().refused = owners,
                     Some(Note::Positions(note)) => Positions::replay(&mut self.positions, &mut self.entries, note),
                     Some(Note::Seal(found)) => {
                         if self.seal.as_ref().is_none_or(|last| last.scheme != found.scheme) {

@@ -369,6 +369,8 @@ impl Start {
             let losses = round.files().filter_map(|saved| saved.facts.losses.as_ref());
             resumption.losses.missing.extend(losses.flat_map(|losses| &losses.missing));
         }
+        let own_losses = round.own.saved.iter().filter_map(|saved| saved.facts.losses.as_ref());
+        resumption.losses.refused.extend(own_losses.flat_map(|losses| &losses.refused));
         resumption.coverage = self.own_coverage(round, &resumption);
         resumption
     }
