@@ -35,7 +35,6 @@ known_faults! {
     StartBeforeACutMakesTwoOwners,
     DriftingClockExpiresCalls,
     ReturningLeaverHidesALoss,
-    RestartedHolderForgetsWhatItLacks,
     SecondPartitionHidesAConflict,
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::circumstances::Circumstances;
 use super::full_stores;
 use super::loss_rules::Case;
-use crate::incident::findings::{Breach, Property, Rule, Subject};
+use crate::incident::findings::{Breach, Property, Subject};
 use crate::incident::history::{NodeState, Nodes, Operation, Outcome, Period, Process, Snapshot, Volume, overlap};
 use crate::incident::known_faults::KnownFault;
 use crate::incident::script::Kind;
@@ -16,12 +16,7 @@ const LEASE: Duration = Duration::from_secs(4);
 pub(super) fn recognise(run: &Circumstances<'_>, breach: &Breach) -> Option<KnownFault> {
     let inquiry = Inquiry { run, property: breach.property, at: breach.evidence.at, subject: breach.evidence.subject };
     let of_majority = || inquiry.of_late_volumes().or_else(|| inquiry.of_leases());
-    let of_default = || {
-        inquiry
-            .of_returning_leaver()
-            .or_else(|| inquiry.of_forgetful_holder())
-            .or_else(|| inquiry.of_second_partition())
-    };
+    let of_default = || inquiry.of_returning_leaver().or_else(|| inquiry.of_second_partition());
     let of_mode = if run.settings.has_majority_rule { of_majority() } else { of_default() };
     of_mode.or_else(|| inquiry.of_drifted_deadline())
 }
@@ -213,23 +208,6 @@ impl Inquiry<'_> {
         let has_left_in_partition = has_leaver(run, &write.time) && run.splits_in(&write.time).next().is_some();
         let is_disk_lost = run.history.disk_losses.iter().any(|loss| (write.time.start..self.at).contains(&loss.at));
         (run.settings.saves && has_left_in_partition && is_disk_lost).then_some(KnownFault::ReturningLeaverHidesALoss)
-    }
-
-    /// Only a holder knows that it has had no room for replicas. It has restarted, and its files close the gap of a lost disk.
-    fn of_forgetful_holder(&self) -> Option<KnownFault> {
-        let run = self.run;
-        let case = self
-            .case()
-            .filter(|case| self.property == Property::StatusTells && case.rule() == Some(Rule::StoreFull))?;
-        let later = case.write.time.start.saturating_sub(LEASE)..self.at;
-        let without_disk: Nodes =
-            run.history.disk_losses.iter().filter(|loss| later.contains(&loss.at)).map(|loss| loss.node).collect();
-        let with_files = &run.lost_in(&later) - &without_disk;
-        let is_pair = |holders: &[usize]| {
-            [&without_disk, &with_files].iter().all(|nodes| holders.iter().any(|node| nodes.contains(node)))
-        };
-        let has_cause = run.holders_in(&later, case.key).into_iter().any(is_pair);
-        (run.settings.saves && has_cause).then_some(KnownFault::RestartedHolderForgetsWhatItLacks)
     }
 
     /// A write from the first partition has not reached the other side of the second one, and counts as merely older.

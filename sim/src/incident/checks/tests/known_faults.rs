@@ -2,7 +2,6 @@
 
 use super::*;
 use crate::incident::history::{NodeState, Process, Task};
-use crate::incident::script::Kind;
 
 #[test]
 fn two_owners_are_known_only_after_a_partition_has_moved() {
@@ -69,19 +68,6 @@ fn an_unreported_loss_is_known_only_if_a_node_was_leaving_in_a_partition_during_
     lose(cut().change(&[N2], |node| node.process = Process::Leaving))
         .assert_shows(KnownFault::ReturningLeaverHidesALoss);
     lose(cut()).assert_is_new(Property::StatusTells);
-}
-
-#[test]
-fn the_unreported_loss_of_a_write_without_a_replica_is_known_only_if_its_full_holder_has_restarted() {
-    let full =
-        || Story::of("nodes 3 ; options --memory 256KiB --save /values").kind(Kind::Register).fill(ALL).put(N1, 'a');
-    let lose = |restarted| {
-        let written = full().at(5).crash(&[restarted]).put(N1, 'b');
-        let wiped = written.at(10).crash(&[N1]).spoil_files(&[N1]).start(&[N1, restarted]);
-        wiped.at(50).settle().at(60).read(N3, "a").status(&[])
-    };
-    lose(N2).assert_shows(KnownFault::RestartedHolderForgetsWhatItLacks);
-    lose(N3).assert_is_new(Property::StatusTells);
 }
 
 #[test]
