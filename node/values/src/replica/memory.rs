@@ -6,6 +6,7 @@ use swimring_proto::member_report::MemoryUse;
 use swimring_ring::KeyHash;
 
 use super::Replica;
+use super::epochs::Epochs;
 use super::stored::budget::{Budget, Level};
 use super::stored::entries::{Room, StoreLimits};
 
@@ -37,11 +38,21 @@ impl<W> Replica<W> {
 
     /// See [`Budget::keep_room_for_takeover`].
     pub(crate) fn keep_room_for_takeover(&mut self, growth: f64) {
-        self.stored.entries.budget.keep_room_for_takeover(growth);
+        self.housekeeping.next_takeover_growth = Some(growth);
+        self.follow_takeover_growth();
+    }
+
+    /// The limit falls when an epoch settles. The store would evict values for the leftovers that it is just about to drop.
+    fn follow_takeover_growth(&mut self) {
+        let is_dropping = self.mode.epochs().is_some_and(Epochs::is_dropping_leftovers);
+        if let Some(growth) = self.housekeeping.next_takeover_growth.take_if(|_| !is_dropping) {
+            self.stored.entries.budget.keep_room_for_takeover(growth);
+        }
     }
 
     /// Charges the budget with all that is not an entry. The buffers of clients have their own part of it.
     pub(crate) fn follow_memory(&mut self, connection_bytes: usize, resident_bytes: Option<usize>) {
+        self.follow_takeover_growth();
         self.housekeeping.connection_bytes = connection_bytes;
         let other_bytes = self.other_bytes();
         let entries = &mut self.stored.entries;

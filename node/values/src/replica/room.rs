@@ -33,6 +33,8 @@ pub(super) struct Housekeeping {
     refused_writes: u64,
     /// At the last measurement.
     pub(super) connection_bytes: usize,
+    /// Until the budget has it.
+    pub(super) next_takeover_growth: Option<f64>,
     draw_cursor: DrawCursor,
     demands: Demands,
     releasing: Releasing,

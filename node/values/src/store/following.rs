@@ -117,9 +117,9 @@ impl Store {
             replica.configure(self.copies(), policy);
             replica
         });
-        replica.keep_room_for_takeover(takeover_growth.unwrap_or(1.0));
         replica.stored.entries.log.takes_patches = saves_patches;
         replica.follow(now, cluster);
+        replica.keep_room_for_takeover(takeover_growth.unwrap_or(1.0));
         if is_alone {
             replica.drop_lost(retaken);
         }

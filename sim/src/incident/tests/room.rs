@@ -16,6 +16,12 @@ fn the_faults_of_full_stores_stay_mended() {
 }
 
 #[test]
+fn a_cache_evicts_nothing_for_the_leftovers_of_a_settled_epoch() {
+    let plan = std::fs::read_to_string("plans/mended/settled-cache-evicts-for-leftovers.plan").unwrap();
+    assert!(Incident::run(&Script::parse(&plan).unwrap(), 9_100_665).findings.violations.is_empty());
+}
+
+#[test]
 fn status_reports_the_second_loss_of_a_full_cluster() {
     let full = "nodes 4 ; options --memory 256KiB ; stored 768KiB value=4KiB scale=1 ; data rate=2 keys=8";
     let incident = run(&format!("{full} ; at 1s leave n4 ; then 3s kill n3 ; then 3s run status at n1"));

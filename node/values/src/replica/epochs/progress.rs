@@ -127,6 +127,10 @@ impl<W> Epochs<W> {
         self.is_current() && self.claims.due.is_empty() && self.claims.open.len() == self.claims.missing.len()
     }
 
+    pub(crate) fn is_dropping_leftovers(&self) -> bool {
+        self.may_drop_leftovers() && !self.claims.due.is_empty()
+    }
+
     /// Whether a later claim or an earlier caller may still need this store.
     pub(crate) fn is_needed(&self) -> bool {
         let is_listed =
