@@ -252,6 +252,7 @@ fn run_all(
     if commands.len() > 1 {
         let keys = commands.iter().map(|command| (command.key_hash, inline_key(number, command.key())));
         database.store.entries().prefetch(keys);
+        database.store.prefetch_access(commands.iter().map(|command| command.key_hash));
         // Shared calls have only reads or only writes, and so do most pipelines.
         if database.copies > 0 && !commands[0].is_read() {
             database.store.prefetch_holders(commands.iter().map(|command| command.key_hash));

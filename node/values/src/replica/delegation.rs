@@ -27,6 +27,11 @@ impl<W> Replica<W> {
         }
     }
 
+    /// Loads what [`access`](Self::access) reads into the CPU's cache, for all key hashes at the same time.
+    pub fn prefetch_access(&self, key_hashes: impl Iterator<Item = KeyHash>) {
+        std::hint::black_box(key_hashes.filter(|key_hash| self.stored.access(*key_hash) == Access::Served).count());
+    }
+
     pub fn owns_keys(&self) -> bool {
         self.stored.owns_keys()
     }

@@ -353,10 +353,11 @@ impl Entries {
         let hashed: SmallVec<[(&Group, u64); 32]> = keys.map(|(group, number)| (&self.groups[group], number)).collect();
         let found: SmallVec<[&Entry; 32]> =
             hashed.iter().filter_map(|(group, number)| group.candidate(*number)).collect();
-        let keys: SmallVec<[&[u8]; 32]> = found.iter().map(|entry| entry.content.parts().0).collect();
+        let contents: SmallVec<[(&[u8], &[u8]); 32]> = found.iter().map(|entry| entry.content.parts()).collect();
         // An entry spans two cache lines.
         std::hint::black_box(found.iter().fold(0, |all, entry| all ^ entry.version ^ u64::from(entry.writes)));
-        std::hint::black_box(keys.iter().filter_map(|key| key.first()).fold(0, |all, byte| all ^ byte));
+        let ends = contents.iter().flat_map(|(key, value)| [key.first(), value.first(), value.last()]);
+        std::hint::black_box(ends.flatten().fold(0, |all, byte| all ^ byte));
     }
 
     /// The entry of a key, unless it has expired or was deleted.
