@@ -70,7 +70,7 @@ const TERMINAL_EVERY: Duration = Duration::from_secs(5);
 
 /// `unused`: environment variables that were probably meant for this node, but have no effect.
 pub(super) fn run(mut flags: NodeFlags, unused: &[UnusedVariable]) -> Result<ExitCode, Failure> {
-    let restarted = allocator::restart_with_short_purge_delay();
+    let restarted = allocator::restart_with_options();
     image::forget_unmounted_identity(&mut flags.0);
     let args = NodeArgs::of(flags).map_err(|problem| {
         // There is no log yet, and a misspelt variable may be the cause.
@@ -94,7 +94,10 @@ pub(super) fn run(mut flags: NodeFlags, unused: &[UnusedVariable]) -> Result<Exi
     let _traces = traces::export().map_err(Failure::with(REFUSED))?;
     file_limit::raise();
     if let Err(problem) = restarted {
-        tracing::warn!(%problem, "cannot execute this program again: set MIMALLOC_PURGE_DELAY=50, or it may exceed its memory budget");
+        tracing::warn!(
+            %problem,
+            "cannot execute this program again: set MIMALLOC_PURGE_DELAY=50 and MIMALLOC_PAGE_MAX_RECLAIM=4, or it may exceed its memory budget"
+        );
     }
     allocator::refuse_huge_pages();
     let runtime = workers::runtime()?;

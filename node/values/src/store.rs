@@ -37,7 +37,7 @@ use self::saving::Saving;
 use self::time_of_day::DayOffset;
 use crate::replica::stored::budget::Budget;
 use crate::replica::stored::cells::Cells;
-use crate::replica::stored::entries::{Eviction, KeyValue, RepackCursor, StoreLimits};
+use crate::replica::stored::entries::{Eviction, KeyValue, Repacking, StoreLimits};
 
 mod contents;
 mod delays;
@@ -163,7 +163,7 @@ struct Held {
     planned: Instant,
     /// When the memory is measured next.
     measure_at: Instant,
-    repacking: Option<RepackCursor>,
+    repacking: Option<Repacking>,
     /// Held while the task that sends requests is about to look for some.
     cork: Option<Cork>,
     /// What the voters were last told.

@@ -7,16 +7,21 @@ use std::time::Duration;
 const NUDGED_EVERY: Duration = Duration::from_millis(100);
 /// So large an allocation has a page of its own. Nothing touches it, so it takes no memory.
 const OWN_PAGE_BYTES: usize = 2 << 20;
-/// For how many milliseconds mimalloc keeps a free page resident. With its default of a second, greedy clients leave a node of 256 MiB
-/// with 45 MiB of such pages on average, and with enough at times to get it killed.
 #[cfg(target_os = "linux")]
-const PURGE_DELAY: (&str, &str) = ("MIMALLOC_PURGE_DELAY", "50");
+const OPTIONS: [(&str, &str); 2] = [
+    // For how many milliseconds mimalloc keeps a free page resident. With its default of a second, greedy clients leave a node of
+    // 256 MiB with 45 MiB of such pages on average, and with enough at times to get it killed.
+    ("MIMALLOC_PURGE_DELAY", "50"),
+    // How many pages with holes of one size a thread takes back. No other thread can fill or free those, so a repacking there would
+    // only add pages.
+    ("MIMALLOC_PAGE_MAX_RECLAIM", "4"),
+];
 
-/// Replaces this process by the same command with [`PURGE_DELAY`], unless that is set. mimalloc reads its variables before `main`,
+/// Replaces this process by the same command with those [`OPTIONS`] that are not set. mimalloc reads its variables before `main`,
 /// and its function for options is `unsafe`. Nothing may have been read or opened before.
-pub(super) fn restart_with_short_purge_delay() -> io::Result<()> {
+pub(super) fn restart_with_options() -> io::Result<()> {
     #[cfg(target_os = "linux")]
-    if std::env::var_os(PURGE_DELAY.0).is_none() {
+    if unset_options().next().is_some() {
         use std::ffi::OsStr;
         use std::os::unix::ffi::OsStrExt;
         use std::os::unix::process::CommandExt;
@@ -27,10 +32,15 @@ pub(super) fn restart_with_short_purge_delay() -> io::Result<()> {
         let program = Path::new(".").join(OsStr::from_bytes(rustix::param::linux_execfn().to_bytes()));
         let mut arguments = std::env::args_os();
         let mut command = Command::new(program);
-        command.arg0(arguments.next().unwrap_or_default()).args(arguments).env(PURGE_DELAY.0, PURGE_DELAY.1);
+        command.arg0(arguments.next().unwrap_or_default()).args(arguments).envs(unset_options());
         return Err(command.exec());
     }
     Ok(())
+}
+
+#[cfg(target_os = "linux")]
+fn unset_options() -> impl Iterator<Item = (&'static str, &'static str)> {
+    OPTIONS.into_iter().filter(|(name, _)| std::env::var_os(name).is_none())
 }
 
 /// Where Linux uses transparent huge pages for all processes, one used byte takes 2 MiB. The allocator's feature `no_thp` only

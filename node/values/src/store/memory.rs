@@ -106,7 +106,7 @@ impl Store {
     /// Does a step of the repacking, if one runs. Returns whether more are left.
     pub(super) fn repack_some(&self) -> bool {
         let Held { replica: Some(replica), repacking, .. } = &mut *self.lock() else { return false };
-        *repacking = repacking.and_then(|cursor| replica.stored.entries.repack(cursor));
+        *repacking = repacking.take().and_then(|rest| replica.stored.entries.repack(rest));
         repacking.is_some()
     }
 

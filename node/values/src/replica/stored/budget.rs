@@ -16,7 +16,7 @@ const TOLERATED_PERCENT: usize = 5;
 /// An entry besides its key and value: its place in its group and in the index, and their spare capacity.
 pub(crate) const ENTRY_BYTES: usize = 128;
 /// From this length on, a value has its own pages.
-const PAGES_FROM: usize = 128 << 10;
+pub(super) const PAGES_FROM: usize = 128 << 10;
 const PAGE_BYTES: usize = 4 << 10;
 
 /// How full a store may get by a change.

@@ -30,7 +30,7 @@ pub(crate) use self::open::{Assembled, Edited};
 #[doc(hidden)]
 pub use self::ranks::rank_of;
 #[cfg(feature = "store")]
-pub(crate) use self::repacking::RepackCursor;
+pub(crate) use self::repacking::Repacking;
 pub(crate) use self::saving::SavedEntry;
 #[doc(hidden)]
 pub use self::snapshots::SNAPSHOT_KEPT_FOR;
@@ -47,6 +47,7 @@ mod eviction;
 mod expiry;
 mod followers;
 mod group;
+mod holes;
 mod journal;
 mod large;
 mod open;

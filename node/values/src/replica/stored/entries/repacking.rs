@@ -1,27 +1,62 @@
-//! Moves values into new allocations. An allocator fills one page after the other, so those that removals have left sparse become free.
+//! Moves values into the holes that removals have left, so that the allocator can return whole pages.
 //!
-//! Without this, memory that small values have freed would never hold longer ones, and the reverse.
+//! Without this, memory that small values have freed would never hold longer ones, and the reverse. Each pass vacates one *stripe* of
+//! the addresses. If values moved in any order, each would fill the hole of another, and no page would become free.
 
 use super::content::Content;
+use super::holes::Holes;
 use super::{Entries, KeyValue};
 use crate::replica::stored::budget::ENTRY_BYTES;
 
 /// One step moves about so much memory.
 const STEP_BYTES: usize = 512 << 10;
+/// Looking at an entry costs about as much as moving so many bytes.
+const VISIT_BYTES: usize = 32;
+/// A stripe consists of runs of this length. Each has several of the allocator's pages.
+const RUN_BYTES: usize = 4 << 20;
+const STRIPES: usize = 32;
 /// So many groups move for each one that grows. About a sixteenth of their memory then lies in holes.
 const RELOCATED_PER_GROWTH: usize = 16;
 
-/// The next entry to move.
-#[derive(Copy, Clone, PartialEq, Eq, Debug, Default)]
-pub(crate) struct RepackCursor {
+/// A repacking in progress.
+#[derive(Debug)]
+pub(crate) struct Repacking {
+    /// Those that it has not filled yet. Without one, a value would move to a new page.
+    holes: Holes,
+    pass: Pass,
+}
+
+#[derive(Debug, Default)]
+struct Pass {
+    stripe: usize,
+    /// The position of the next entry.
     group: usize,
     at: usize,
+    /// They keep the allocator from offering the holes of the stripe again.
+    plugs: Vec<Vec<u8>>,
+}
+
+impl Pass {
+    fn covers(&self, bytes: &[u8]) -> bool {
+        bytes.as_ptr().addr() / RUN_BYTES % STRIPES == self.stripe
+    }
+
+    fn copy_elsewhere(&mut self, bytes: &[u8]) -> Box<[u8]> {
+        loop {
+            let mut copy = Vec::with_capacity(bytes.len());
+            if !self.covers(&copy) {
+                copy.extend_from_slice(bytes);
+                return copy.into();
+            }
+            self.plugs.push(copy);
+        }
+    }
 }
 
 impl Entries {
-    /// Whether the allocator keeps so much that the store is nearly full, and removals since the last pass may be the cause.
+    /// Whether the allocator keeps so much that the store is nearly full, and removals since the last repacking may be the cause.
     pub(crate) fn needs_repacking(&self) -> bool {
-        self.budget.lacks_uncounted_memory(self.sums.memory()) && self.sums.freed_memory > self.budget.room() / 32
+        self.budget.lacks_uncounted_memory(self.sums.memory()) && self.sums.holes.memory() > self.budget.room() / 32
     }
 
     /// All groups outgrow their allocations at about the same time, and nothing else would fill the holes that they leave. In a
@@ -35,28 +70,53 @@ impl Entries {
         }
     }
 
-    pub(crate) fn begin_repacking(&mut self) -> RepackCursor {
-        self.sums.freed_memory = 0;
-        RepackCursor::default()
+    pub(crate) fn begin_repacking(&mut self) -> Repacking {
+        Repacking { holes: std::mem::take(&mut self.sums.holes), pass: Pass::default() }
     }
 
-    /// Returns where to continue. `None`: the pass is complete.
-    pub(crate) fn repack(&mut self, RepackCursor { mut group, mut at }: RepackCursor) -> Option<RepackCursor> {
-        let mut moved_bytes = 0;
-        while moved_bytes < STEP_BYTES {
-            let Some(entry) = self.groups.get_mut(group)?.entries.get_mut(at) else {
-                self.groups[group].repack(&self.hasher);
-                group += 1;
-                at = 0;
+    /// Does one step. Returns what is left to do.
+    pub(crate) fn repack(&mut self, Repacking { mut holes, mut pass }: Repacking) -> Option<Repacking> {
+        let mut work_bytes = 0;
+        while work_bytes < STEP_BYTES {
+            work_bytes += VISIT_BYTES;
+            let Some(group) = self.groups.get_mut(pass.group) else {
+                pass = Pass { stripe: pass.stripe + 1, ..Pass::default() };
+                break;
+            };
+            let Some(entry) = group.entries.get_mut(pass.at) else {
+                if pass.stripe == 0 {
+                    group.repack(&self.hasher);
+                    work_bytes += pass.at * ENTRY_BYTES;
+                }
+                pass.group += 1;
+                pass.at = 0;
                 continue;
             };
-            if let Content::Flat(content @ KeyValue::Owned(..)) = &mut entry.content {
-                *content = content.clone();
-                moved_bytes += content.bytes();
+            if let Content::Flat(KeyValue::Owned(_, bytes)) = &mut entry.content
+                && pass.covers(bytes)
+                && holes.fill(bytes.len())
+            {
+                *bytes = pass.copy_elsewhere(bytes);
+                work_bytes += ENTRY_BYTES + bytes.len();
             }
-            moved_bytes += ENTRY_BYTES;
-            at += 1;
+            pass.at += 1;
         }
-        Some(RepackCursor { group, at })
+        (pass.stripe < STRIPES).then_some(Repacking { holes, pass })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_copy_lies_outside_the_stripe_although_that_has_holes() {
+        let mut values: Vec<Box<[u8]>> = (0..100).map(|byte| vec![byte; 1_000].into()).collect();
+        let value = values.swap_remove(50);
+        drop(values);
+        let mut pass = Pass { stripe: value.as_ptr().addr() / RUN_BYTES % STRIPES, ..Pass::default() };
+        let copy = pass.copy_elsewhere(&value);
+        assert_eq!(copy, value);
+        assert!(!pass.covers(&copy));
     }
 }

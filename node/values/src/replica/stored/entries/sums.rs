@@ -3,6 +3,8 @@
 use std::ops::{Add, AddAssign};
 
 use super::census::Census;
+use super::content::Content;
+use super::holes::Holes;
 use super::snapshots::Snapshots;
 use super::{Entries, Entry, KeyValue, NEVER};
 use crate::replica::stored::budget::{ENTRY_BYTES, Level};
@@ -79,8 +81,8 @@ pub(crate) struct Sums {
     deletion_memory: usize,
     /// The values that expire.
     pub(super) expiring: usize,
-    /// Of the short plain values and tombstones that were removed or replaced since the last [repacking](super::repacking).
-    pub(super) freed_memory: usize,
+    /// Since the last [repacking](super::repacking).
+    pub(super) holes: Holes,
     /// `None` until a client asks for the number of keys.
     pub(super) census: Option<Box<Census>>,
     pub(super) snapshots: Snapshots,
@@ -98,9 +100,10 @@ impl Sums {
         if entry.is_deleted && !is_receipt(entry) {
             self.deletion_memory = self.deletion_memory.wrapping_add_signed(by * memory as isize);
         }
-        let has_own_pages = matches!(entry.content(), KeyValue::Provided(..));
-        if by < 0 && entry.collection().is_none() && !has_own_pages {
-            self.freed_memory = self.freed_memory.saturating_add(memory);
+        match &entry.content {
+            Content::Flat(KeyValue::Owned(_, bytes)) if by < 0 => self.holes.add(bytes.len()),
+            Content::Flat(KeyValue::Owned(_, bytes)) => _ = self.holes.fill(bytes.len()),
+            _ => {}
         }
         if !entry.is_deleted && entry.expires != NEVER {
             self.expiring = self.expiring.wrapping_add_signed(by);
