@@ -13,6 +13,8 @@ use crate::replica::stored::arcs::ArcId;
 
 /// A shorter write costs less to send than to keep track of.
 const TRACKED_BYTES_MIN: usize = 256;
+/// A longer frame gets room for what follows at once, because a buffer that grows is copied. Only its filled pages take memory.
+pub(super) const LONG_BYTES: usize = 1 << 20;
 
 /// The key that a write changes.
 #[derive(Copy, Clone, Debug)]
@@ -54,6 +56,11 @@ impl OpenFrame {
     }
 
     pub(super) fn push_write(&mut self, Target { arc, key }: Target, write: &Message<'_>) {
+        if let Message::Write { item, .. } = write
+            && item.value.0.len() > LONG_BYTES
+        {
+            self.bytes.reserve(item.value.0.len() + LONG_BYTES);
+        }
         let start = self.len();
         codec::encode(write, &mut self.bytes);
         let bytes = start..self.len();
