@@ -24,7 +24,7 @@ const REQUEST_BYTES_MIN: usize = 36 << 20;
 /// A client that neither sends nor reads for so long is dropped if others need its memory.
 const STOPPED_AFTER: Duration = Duration::from_secs(2);
 /// The allocator returns memory to the system a second after it became free.
-const RETURNED_WITHIN: Duration = Duration::from_millis(1_200);
+pub(super) const RETURNED_WITHIN: Duration = Duration::from_millis(1_200);
 const RESIDENT_CHECKED_EVERY: Duration = Duration::from_millis(20);
 /// Smaller requests do not wait for that. They mostly reuse what others have freed, and are too frequent.
 const PAUSED_FROM_BYTES: usize = 1 << 20;
@@ -117,9 +117,13 @@ impl Pool {
 
     /// Pauses while the process is so large that so many more bytes would exceed its budget.
     pub async fn let_memory_return(&self, bytes: usize) {
-        let needed = bytes + self.capacity().min(UNPERMITTED_BYTES);
+        self.pause_until_free(bytes + self.capacity().min(UNPERMITTED_BYTES)).await;
+    }
+
+    /// The same for a request that has a turn, so that no long replicas arrive beside it.
+    pub(super) async fn pause_until_free(&self, bytes: usize) {
         let until = Instant::now() + RETURNED_WITHIN;
-        while needed > self.0.free_bytes.load(Relaxed) && Instant::now() < until {
+        while bytes > self.0.free_bytes.load(Relaxed) && Instant::now() < until {
             sleep(RESIDENT_CHECKED_EVERY).await;
         }
     }

@@ -15,11 +15,12 @@ use swimring_membership::codec;
 use swimring_runtime::calls::{CallOptions, Calls};
 use swimring_runtime::service::{Entry, HandlerError, Request};
 use tokio::sync::{Mutex, watch};
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::Store;
-use super::pool::{Permit, RUNNING_COPIES, WAIT_MAX};
+use super::pool::{Permit, RETURNED_WITHIN, RUNNING_COPIES, WAIT_MAX};
 use crate::encode;
+use crate::replica::stored::budget::UNUSED_BY_PROGRAM_BYTES;
 
 /// Takes a [`Question`]. It is its own key.
 pub(crate) const SERVICE: &str = "swimring.turns";
@@ -27,10 +28,10 @@ pub(crate) const SERVICE: &str = "swimring.turns";
 const SHORT_REQUEST_BYTES: usize = 2 << 20;
 /// A request runs without a turn if so many of its length fit: those of several nodes, beside the one that has the turn.
 const AT_ONCE: usize = 8;
-/// The part of the program's share of the budget that one write may borrow. With it, a full node of 256 MiB takes the longest value.
-const UNUSED_BY_PROGRAM_BYTES: usize = 28 << 20;
-/// If its node never ends a turn, it lasts as long as its request would take at this rate.
+/// If its node never ends a turn, it lasts as long as its request would take at this rate, and for its pauses.
 const BYTES_PER_S: u64 = 6 << 20;
+/// A request may wait for the allocator at its client's node and at its owner.
+const PAUSES: Duration = RETURNED_WITHIN.saturating_mul(2);
 /// A turn begins with a pause, in which the allocators can return the copies of the last one. It is 100 ms for the longest value.
 const PAUSED_BYTES_PER_S: u64 = 160 << 20;
 const TURN_WITHIN: Duration = Duration::from_secs(20);
@@ -72,7 +73,8 @@ impl Turns {
         if has_ended && Instant::now() < latest.expires {
             sleep(time_for(bytes, PAUSED_BYTES_PER_S)).await;
         }
-        *latest = Given { number: latest.number + 1, expires: Instant::now() + time_for(bytes, BYTES_PER_S) };
+        let expires = Instant::now() + PAUSES + time_for(bytes, BYTES_PER_S);
+        *latest = Given { number: latest.number + 1, expires };
         latest.number
     }
 
@@ -127,16 +129,28 @@ pub async fn reserve_to_run(running: &Permit, store: Option<&Store>, bytes: usiz
     if copy_bytes > running.pool().usual_spare_bytes().saturating_add(UNUSED_BY_PROGRAM_BYTES) {
         return Err(NoMemory::TooLong);
     }
-    if !running.reserve_within(copy_bytes, WAIT_MAX).await {
-        return Err(NoMemory::Busy);
+    if !store.is_some_and(|store| needs_turn(store, bytes)) {
+        let is_reserved = running.reserve_within(copy_bytes, WAIT_MAX).await;
+        return if is_reserved { Ok(None) } else { Err(NoMemory::Busy) };
     }
-    take_if_needed(store, bytes).await
+    // The command itself is resident already.
+    let further_bytes = copy_bytes - bytes;
+    // Without a permit, so that shorter commands which have arrived run first, and free their memory.
+    running.pool().pause_until_free(further_bytes).await;
+    timeout(WAIT_MAX, running.reserve(copy_bytes)).await.map_err(|_| NoMemory::Busy)?;
+    let turn = take_if_needed(store, bytes).await?;
+    // A client may still be reading the reply of the last turn.
+    running.pool().pause_until_free(further_bytes).await;
+    Ok(turn)
+}
+
+fn needs_turn(store: &Store, bytes: usize) -> bool {
+    bytes > SHORT_REQUEST_BYTES && AT_ONCE * RUNNING_COPIES * bytes > store.0.clients.pool.spare_bytes()
 }
 
 /// Waits for the turn of a command or a reply of so many bytes. `None`: it runs without one.
 pub async fn take_if_needed(store: Option<&Store>, bytes: usize) -> Result<Option<Turn>, NoMemory> {
-    let has_room = |store: &&Store| AT_ONCE * RUNNING_COPIES * bytes <= store.0.clients.pool.spare_bytes();
-    let tight = store.filter(|store| bytes > SHORT_REQUEST_BYTES && !has_room(store));
+    let tight = store.filter(|store| needs_turn(store, bytes));
     let Some(calls) = tight.and_then(Store::calls) else { return Ok(None) };
     let asked_at = calls.clock.now();
     let question = Question::Begin { bytes: u32::try_from(bytes).unwrap_or(u32::MAX) };
@@ -167,9 +181,9 @@ mod tests {
         turns.begin(ONE_SECOND).await;
         assert_eq!(began.elapsed(), Duration::ZERO);
         let second = turns.begin(ONE_SECOND).await;
-        assert_eq!(began.elapsed(), Duration::from_secs(1));
+        assert_eq!(began.elapsed(), PAUSES + Duration::from_secs(1));
         turns.ended.send_replace(second);
         turns.begin(ONE_SECOND).await;
-        assert_eq!(began.elapsed(), Duration::from_secs(1) + time_for(ONE_SECOND, PAUSED_BYTES_PER_S));
+        assert_eq!(began.elapsed(), PAUSES + Duration::from_secs(1) + time_for(ONE_SECOND, PAUSED_BYTES_PER_S));
     }
 }

@@ -11,6 +11,10 @@ use std::time::Duration;
 pub(crate) const PROBED_EVERY: Duration = Duration::from_millis(250);
 /// The program, its threads, its rings and its connections to other nodes.
 const PROCESS_BYTES: usize = 64 << 20;
+/// What they usually take.
+const USUAL_PROGRAM_BYTES: usize = 36 << 20;
+/// One long write may borrow this. With it, a full node of 256 MiB takes the longest value.
+pub(crate) const UNUSED_BY_PROGRAM_BYTES: usize = PROCESS_BYTES - USUAL_PROGRAM_BYTES;
 /// So much of the budget may be uncounted without a look for its cause.
 const TOLERATED_PERCENT: usize = 5;
 /// An entry besides its key and value: its place in its group and in the index, and their spare capacity.
@@ -144,7 +148,7 @@ impl Budget {
 
     /// Notes what the store has counted, and what the process really has. The allocator may keep memory of removed values.
     pub(crate) fn follow(&mut self, entry_bytes: usize, other_bytes: usize, resident_bytes: Option<usize>) {
-        let counted = self.bytes - self.room() + entry_bytes + other_bytes;
+        let counted = USUAL_PROGRAM_BYTES + entry_bytes + other_bytes;
         let resident = resident_bytes.filter(|_| self.covers_process).unwrap_or(0);
         self.other_bytes = other_bytes;
         self.uncounted_bytes = resident.saturating_sub(counted);
