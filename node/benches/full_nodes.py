@@ -11,10 +11,12 @@ import contextlib
 import itertools
 import signal
 import sys
+import threading
 import time
 from argparse import Namespace
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from random import Random
 
 from harness.cgroups import LimitedCluster
 from harness.hosts import on_loopback
@@ -31,6 +33,7 @@ TAKEOVER_SECONDS = 15
 LONG_LISTS = 16
 LONGEST_BYTES = 15_000_000
 LONG_CLIENTS = 12
+MIXED_BYTES = [100_000, 500_000, 1_500_000, 4_000_000, 10_000_000]
 
 
 def fill(cluster: LimitedCluster, value_bytes: int) -> None:
@@ -83,9 +86,15 @@ def overwrite_longest_value(cluster: LimitedCluster, _: Namespace) -> None:
     report(cluster, "the longest value through all nodes at once")
 
 
-def write_and_read_long_values(cluster: LimitedCluster, _: Namespace) -> None:
-    """The room for them comes from scattered deletions, so that the allocator returns none of it."""
+def fill_with_holes(cluster: LimitedCluster, deleted_every: int) -> None:
+    """The deletions are scattered, so that the allocator returns none of their memory by itself."""
+    fill(cluster, 20_000)
+    with Client(cluster.ports["a"]) as client:
+        for batch in range(count_keys(cluster) // WRITTEN_AT_ONCE):
+            client.pipeline([["DEL", f"{batch}:{number}"] for number in range(0, WRITTEN_AT_ONCE, deleted_every)])
 
+
+def write_and_read_long_values(cluster: LimitedCluster, _: Namespace) -> None:
     def write_and_read(number: int) -> None:
         key = f"long:{number}"
         value = "v" * (LONGEST_BYTES // (1 + number % 3))
@@ -96,13 +105,32 @@ def write_and_read_long_values(cluster: LimitedCluster, _: Namespace) -> None:
             if written == "OK" and not isinstance(read, ErrorReply) and read != value:
                 sys.exit(f"{key} is lost")
 
-    fill(cluster, 20_000)
-    with Client(cluster.ports["a"]) as client:
-        for batch in range(count_keys(cluster) // WRITTEN_AT_ONCE):
-            client.pipeline([["DEL", f"{batch}:{number}"] for number in range(0, WRITTEN_AT_ONCE, 6)])
+    fill_with_holes(cluster, deleted_every=6)
     with ThreadPoolExecutor(LONG_CLIENTS) as threads:
         list(threads.map(write_and_read, range(2 * LONG_CLIENTS)))
     report(cluster, f"{LONG_CLIENTS} clients that write and read long values")
+
+
+def lose_a_member_beside_long_writes(cluster: LimitedCluster, _: Namespace) -> None:
+    has_ended = threading.Event()
+
+    def keep_writing(number: int) -> None:
+        random = Random(number)
+        while not has_ended.wait(0.05):
+            key = f"long:{number}:{random.randrange(4)}"
+            write: list[str] = ["SET", key, "v" * random.choice(MIXED_BYTES)]
+            with contextlib.suppress(OSError), Client(cluster.ports[NAMES[number % 3]]) as client:
+                client.pipeline([random.choice([write, write, ["GET", key], ["DEL", key]])])
+
+    fill_with_holes(cluster, deleted_every=4)
+    with ThreadPoolExecutor(LONG_CLIENTS) as threads:
+        writers = threads.map(keep_writing, range(LONG_CLIENTS))
+        time.sleep(5)
+        cluster.stop(signal.SIGKILL, ["d"])
+        time.sleep(TAKEOVER_SECONDS)
+        has_ended.set()
+        list(writers)
+    report(cluster, "SIGKILL for d beside long writes")
 
 
 def lose_and_regain_members(cluster: LimitedCluster, arguments: Namespace) -> None:
@@ -127,6 +155,7 @@ TRIALS: list[Callable[[LimitedCluster, Namespace], None]] = [
     stop_beside_long_lists,
     overwrite_longest_value,
     write_and_read_long_values,
+    lose_a_member_beside_long_writes,
 ]
 
 
