@@ -10,11 +10,10 @@ use swimring_membership::ordered::OrderedMap;
 
 use super::message::Message;
 use crate::replica::stored::arcs::ArcId;
+use crate::replica::stored::encoding::LONG_BYTES;
 
 /// A shorter write costs less to send than to keep track of.
 const TRACKED_BYTES_MIN: usize = 256;
-/// A longer frame gets room for what follows at once, because a buffer that grows is copied. Only its filled pages take memory.
-pub(super) const LONG_BYTES: usize = 1 << 20;
 
 /// The key that a write changes.
 #[derive(Copy, Clone, Debug)]
@@ -56,6 +55,7 @@ impl OpenFrame {
     }
 
     pub(super) fn push_write(&mut self, Target { arc, key }: Target, write: &Message<'_>) {
+        // With room for what follows, because a buffer that grows is copied.
         if let Message::Write { item, .. } = write
             && item.value.0.len() > LONG_BYTES
         {

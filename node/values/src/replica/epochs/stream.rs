@@ -6,14 +6,13 @@ use bytes::Bytes;
 use swimring_forwarder::wire::LANE_BODY_BYTES_MAX;
 use swimring_membership::ordered::OrderedMap;
 
-use super::frame::{LONG_BYTES, OpenFrame, Target};
+use super::frame::{OpenFrame, Target};
 use super::message::{Message, Receipt, Segment};
 use crate::replica::stored::durability::{Durability, Step};
+use crate::replica::stored::encoding::append_part;
 
 /// With its header, a segment fits into a lane.
 const SEGMENT_BYTES_MAX: usize = LANE_BODY_BYTES_MAX - 128;
-/// The frame of the longest value that a Redis client can write is shorter.
-const LONGEST_WRITE_BYTES: usize = 16 << 20;
 
 /// Most segments of a stream that are sent and not received: of long frames, and before a new frame is cut.
 const WINDOW: u64 = 16;
@@ -160,10 +159,7 @@ impl Inbound {
             if self.partial.is_empty() {
                 self.partial = bytes.into();
             } else {
-                if self.partial.len() > LONG_BYTES {
-                    self.partial.reserve(LONGEST_WRITE_BYTES.saturating_sub(self.partial.len()));
-                }
-                self.partial.extend_from_slice(&bytes);
+                append_part(&mut self.partial, &bytes);
             }
             if ends_frame {
                 return Some(std::mem::take(&mut self.partial));

@@ -9,6 +9,10 @@ use super::entries::{Change, Entry, KeyValue};
 
 /// An item has at most about so many bytes besides its key and value.
 const ITEM_BYTES: usize = 48;
+/// A further copy of a longer value matters to the budget of a small node.
+pub(crate) const LONG_BYTES: usize = 1 << 20;
+/// The longest value that a Redis client can write is shorter.
+const LONGEST_ITEM_BYTES: usize = 16 << 20;
 
 /// At most about how many bytes an entry takes in a message.
 pub fn bytes_of(entry: &Entry) -> usize {
@@ -95,6 +99,23 @@ pub fn encode_long(message: &impl Serialize, items: usize, content_bytes: usize)
     let mut bytes = Vec::with_capacity(64 + items * ITEM_BYTES + content_bytes);
     codec::encode(message, &mut bytes);
     bytes
+}
+
+/// Appends what precedes the value of an item, which has to be the last field of `message`, and empty there.
+pub(crate) fn encode_before_value(message: &impl Serialize, value_bytes: usize, out: &mut Vec<u8>) {
+    codec::encode(message, out);
+    let empty_length = out.pop();
+    debug_assert_eq!(empty_length, Some(0), "the value is the last field of its message");
+    codec::encode(&value_bytes, out);
+}
+
+/// Adds the next part of a message. A long one gets all room at once, because a buffer that grows is copied. Only its filled pages
+/// take memory.
+pub(crate) fn append_part(message: &mut Vec<u8>, part: &[u8]) {
+    if message.len() > LONG_BYTES {
+        message.reserve(LONGEST_ITEM_BYTES.saturating_sub(message.len()));
+    }
+    message.extend_from_slice(part);
 }
 
 /// Decodes a message.

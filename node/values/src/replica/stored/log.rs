@@ -154,8 +154,7 @@ impl Log {
         // The edits of a collection need their base in the files.
         if self.defers && Kind::of(entry.content().value()).is_none() {
             self.deferred.push_back((entry.place(), entry.content().key().into()));
-        } else if let KeyValue::Provided(_, pages) = entry.content() {
-            let value = pages.slice_ref(entry.content().value());
+        } else if let Some(value) = entry.content().shared_value() {
             self.push_with(entry.place(), |records| records.push_put(item(entry, b"", offset), value));
         } else {
             self.push(entry.place(), &Record::Put(item(entry, &entry.whole(), offset)));

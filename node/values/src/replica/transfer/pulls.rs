@@ -14,7 +14,7 @@ use super::manifest::{Comparison, Manifest, Named, Outdated, Scope, Unit};
 use super::message::{Piece, PieceRequest, Shipped};
 use crate::replica::stored::Stored;
 use crate::replica::stored::budget::Level;
-use crate::replica::stored::encoding::Item;
+use crate::replica::stored::encoding::{Item, LONG_BYTES, append_part};
 use crate::replica::stored::entries::{Entry, Room};
 use crate::replica::stored::requests::held_up_for;
 use crate::replica::stored::view::ClusterView;
@@ -235,7 +235,7 @@ impl Transfers {
         let behind = Duration::from_nanos(stored.time(now).saturating_sub(piece.time));
         let clock = Duration::from_millis(piece.clock_ms) + held_up_for(behind.min(now.since(pull.asked_at)));
         stored.note_moved(piece.bytes.0.len());
-        pull.partial.extend_from_slice(piece.bytes.0);
+        append_part(&mut pull.partial, piece.bytes.0);
         let mut rest = &pull.partial[..];
         let mut staged = Vec::new();
         let change_of = |stored: &Stored<W>, item: Item<'_>| {
@@ -266,7 +266,11 @@ impl Transfers {
                 staged.push(named);
             }
         }
-        pull.partial.drain(..pull.partial.len() - rest.len());
+        let decoded_bytes = pull.partial.len() - rest.len();
+        pull.partial.drain(..decoded_bytes);
+        if decoded_bytes > LONG_BYTES {
+            pull.partial.shrink_to_fit();
+        }
         let is_complete = pull.partial.is_empty() && pull.collection.is_none();
         (!piece.is_last || is_complete).then_some(staged)
     }

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use bytes::Bytes;
 use swimring_membership::codec::{self, Slice};
 use swimring_membership::ordered::{OrderedMap, OrderedSet};
 use swimring_membership::{Instance, Instant};
@@ -12,7 +13,8 @@ use super::collections::Departing;
 use super::manifest::{ANY_REVISION, Named, Outdated, Scope, Unit, hash_of_key};
 use super::message::{Piece, PieceRequest, Shipped};
 use super::pulls::PIECE_BYTES_MAX;
-use crate::replica::stored::encoding::{Item, encode_long};
+use crate::replica::stored::encoding::{Item, encode_before_value, encode_long};
+use crate::replica::stored::entries::Entry;
 use crate::replica::stored::{Stored, VersionRef};
 
 const KEPT_FOR: Duration = Duration::from_secs(20);
@@ -29,6 +31,8 @@ struct Shipment {
     unread: VecDeque<VersionRef>,
     outdated: Outdated,
     collection: Option<Departing>,
+    /// What follows `encoded` of a long value. It is still the store's own memory.
+    rest_of_value: Bytes,
     /// Encoded parts, and how many of their bytes are sent.
     encoded: Vec<u8>,
     sent_bytes: usize,
@@ -64,7 +68,7 @@ impl Shipments {
         shipment.read(stored, bytes_max);
         let unsent = &shipment.encoded[shipment.sent_bytes..];
         let bytes = &unsent[..unsent.len().min(bytes_max)];
-        let is_last = bytes.len() == unsent.len() && shipment.unread.is_empty() && shipment.collection.is_none();
+        let is_last = bytes.len() == unsent.len() && shipment.has_read_all();
         let piece = Piece { time: stored.time(now), clock_ms: now.as_millis(), is_last, bytes: Slice(bytes) };
         let answer = encode_long(&piece, 0, bytes.len());
         stored.note_moved(bytes.len());
@@ -96,10 +100,19 @@ impl Shipments {
 }
 
 impl Shipment {
+    fn has_read_all(&self) -> bool {
+        self.unread.is_empty() && self.collection.is_none() && self.rest_of_value.is_empty()
+    }
+
     /// Encodes entries until so many bytes are unsent.
     fn read<W>(&mut self, stored: &Stored<W>, bytes: usize) {
         while self.encoded.len() - self.sent_bytes < bytes {
             self.encoded.drain(..std::mem::take(&mut self.sent_bytes));
+            if !self.rest_of_value.is_empty() {
+                let part_bytes = self.rest_of_value.len().min(bytes - self.encoded.len());
+                self.encoded.extend_from_slice(&self.rest_of_value.split_to(part_bytes));
+                continue;
+            }
             if let Some(collection) = self.collection.take() {
                 self.collection = collection.advance(&mut self.encoded);
                 continue;
@@ -109,8 +122,41 @@ impl Shipment {
             let theirs = entry.collection().and_then(|_| self.outdated.remove(&hash_of_key(entry)));
             self.collection = Departing::begin(entry, theirs, &mut self.encoded);
             if self.collection.is_none() {
-                codec::encode(&Shipped::Whole(Item::with_deadline(entry, &entry.whole())), &mut self.encoded);
+                self.read_whole(entry);
             }
         }
+    }
+
+    fn read_whole(&mut self, entry: &Entry) {
+        if let Some(value) = entry.content().shared_value() {
+            encode_before_value(&Shipped::Whole(Item::with_deadline(entry, b"")), value.len(), &mut self.encoded);
+            self.rest_of_value = value;
+        } else {
+            codec::encode(&Shipped::Whole(Item::with_deadline(entry, &entry.whole())), &mut self.encoded);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::Priority;
+    use super::super::tests::Store;
+    use super::*;
+    use crate::replica::stored::entries::KeyValue;
+
+    #[test]
+    fn a_long_value_leaves_in_pieces_without_a_copy() {
+        let [mut source, mut receiver] = [1, 2].map(Store::new);
+        let key_and_value = Bytes::from_iter((0..3_000_000_u32).map(|number| (number % 251) as u8));
+        source.put_content(1, KeyValue::provided(key_and_value.clone(), 8));
+        source.put(2, 1, b"short");
+        receiver.want(&source, Priority::Background);
+        while receiver.pull_piece(&mut source).is_some() {
+            let mut shipments = source.transfers.shipments.open.values();
+            assert!(shipments.all(|shipment| shipment.encoded.len() <= 2 * PIECE_BYTES_MAX));
+        }
+        let entries = receiver.transfers.poll_arrival().unwrap().entries.unwrap();
+        assert_eq!(entries.len(), 2);
+        assert!(entries.iter().any(|named| receiver.value(named) == key_and_value.split_at(8)));
     }
 }

@@ -38,7 +38,10 @@ impl Store {
     }
 
     pub(super) fn put(&mut self, key: u64, version: u64, value: &[u8]) {
-        let content = KeyValue::new(&key.to_be_bytes(), value);
+        self.put_content(version, KeyValue::new(&key.to_be_bytes(), value));
+    }
+
+    pub(super) fn put_content(&mut self, version: u64, content: KeyValue) {
         let place = KeyHash(0);
         let change =
             entries::Change { place, content, version, expires: None, writes: 1, copies: 1, is_deleted: false };
@@ -73,16 +76,17 @@ impl Store {
 
     /// Returns the length of each piece.
     pub(super) fn pull(&mut self, source: &mut Self) -> Vec<usize> {
-        let mut lengths = Vec::new();
-        while let Some(Outgoing { id, body, .. }) = self.transfers.poll_request(NOW, &self.stored) {
-            let piece = source.transfers.handle_request(NOW, &mut source.stored, self.process, &body, None);
-            self.transfers.handle_answer(NOW, &mut self.stored, id, RequestOutcome::Body(&piece));
-            lengths.push(piece.len());
-        }
-        lengths
+        std::iter::from_fn(|| self.pull_piece(source)).collect()
     }
 
-    fn value(&self, Named { version, .. }: &Named) -> (&[u8], &[u8]) {
+    pub(super) fn pull_piece(&mut self, source: &mut Self) -> Option<usize> {
+        let Outgoing { id, body, .. } = self.transfers.poll_request(NOW, &self.stored)?;
+        let piece = source.transfers.handle_request(NOW, &mut source.stored, self.process, &body, None);
+        self.transfers.handle_answer(NOW, &mut self.stored, id, RequestOutcome::Body(&piece));
+        Some(piece.len())
+    }
+
+    pub(super) fn value(&self, Named { version, .. }: &Named) -> (&[u8], &[u8]) {
         let staged = self.transfers.staging.get(*version);
         let entry = staged.or_else(|| self.stored.entries.get_by_number(0, version.key)).unwrap();
         (entry.content().key(), entry.content().value())

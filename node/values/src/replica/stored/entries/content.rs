@@ -62,6 +62,11 @@ impl KeyValue {
         self.parts().1
     }
 
+    /// The value, if it can be had without a copy.
+    pub(crate) fn shared_value(&self) -> Option<Bytes> {
+        if let Self::Provided(_, pages) = self { Some(pages.slice_ref(self.value())) } else { None }
+    }
+
     /// The bytes of both.
     pub fn bytes(&self) -> usize {
         self.key().len() + self.value().len()

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use swimring_membership::codec;
 
 use super::Record;
-use crate::replica::stored::encoding::Item;
+use crate::replica::stored::encoding::{Item, encode_before_value};
 
 /// A block ends after so many bytes. Damage costs a whole block.
 const BLOCK_BYTES: usize = 16 << 10;
@@ -35,10 +35,7 @@ impl Records {
 
     /// Adds a [`Record::Put`] without copying its value. `head` has an empty one.
     pub(super) fn push_put(&mut self, head: Item<'_>, value: Bytes) {
-        self.push(&Record::Put(head));
-        let empty_length = self.bytes.pop();
-        debug_assert_eq!(empty_length, Some(0), "the value is the last field of its record");
-        codec::encode(&value.len(), &mut self.bytes);
+        encode_before_value(&Record::Put(head), value.len(), &mut self.bytes);
         self.long_value_bytes += value.len();
         self.long_values.push((self.bytes.len(), value));
     }
