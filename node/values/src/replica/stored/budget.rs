@@ -163,7 +163,7 @@ impl Budget {
     pub(crate) fn lacks_uncounted_memory(self, entry_bytes: usize) -> bool {
         let tolerated = self.percent(TOLERATED_PERCENT);
         let taken = entry_bytes + self.other_bytes + self.uncounted_bytes;
-        self.uncounted_bytes > tolerated && taken + tolerated > self.usual_limit()
+        self.uncounted_bytes > tolerated && taken + tolerated > self.counted_max(Level::Clients)
     }
 }
 
