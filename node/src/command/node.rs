@@ -96,7 +96,7 @@ pub(super) fn run(mut flags: NodeFlags, unused: &[UnusedVariable]) -> Result<Exi
     if let Err(problem) = restarted {
         tracing::warn!(
             %problem,
-            "cannot execute this program again: set MIMALLOC_PURGE_DELAY=50 and MIMALLOC_PAGE_MAX_RECLAIM=4, or it may exceed its memory budget"
+            "cannot execute this program again: set MIMALLOC_PURGE_DELAY=10 and MIMALLOC_PAGE_MAX_RECLAIM=4, or it may exceed its memory budget"
         );
     }
     allocator::refuse_huge_pages();

@@ -10,8 +10,8 @@ const OWN_PAGE_BYTES: usize = 2 << 20;
 #[cfg(target_os = "linux")]
 const OPTIONS: [(&str, &str); 2] = [
     // For how many milliseconds mimalloc keeps a free page resident. With its default of a second, greedy clients leave a node of
-    // 256 MiB with 45 MiB of such pages on average, and with enough at times to get it killed.
-    ("MIMALLOC_PURGE_DELAY", "50"),
+    // 256 MiB with 45 MiB of such pages on average, and with enough at times to get it killed. With 50, a takeover leaves 20 MiB more.
+    ("MIMALLOC_PURGE_DELAY", "10"),
     // How many pages with holes of one size a thread takes back. No other thread can fill or free those, so a repacking there would
     // only add pages.
     ("MIMALLOC_PAGE_MAX_RECLAIM", "4"),
