@@ -94,6 +94,7 @@ impl Store {
         let resident_bytes = if covers_process { self.resident_bytes() } else { None };
         replica.follow_memory(self.0.clients.connection_bytes(), resident_bytes.map(|bytes| bytes as usize));
         self.0.clients.pool.note_spare(replica.entries().spare_memory());
+        self.0.clients.pool.note_lasting_spare(replica.entries().lasting_spare_memory());
         if let Some((budget, resident)) = replica.entries().budget.bytes().zip(resident_bytes) {
             self.0.clients.pool.note_free(budget.saturating_sub(resident as usize));
         }

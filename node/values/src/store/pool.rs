@@ -23,13 +23,18 @@ const DEFAULT_CAPACITY: usize = 512 << 20;
 const REQUEST_BYTES_MIN: usize = 36 << 20;
 /// A client that neither sends nor reads for so long is dropped if others need its memory.
 const STOPPED_AFTER: Duration = Duration::from_secs(2);
-/// The allocator returns memory to the system a second after it became free.
+/// With its defaults, the allocator returns memory to the system a second after it became free.
 pub(super) const RETURNED_WITHIN: Duration = Duration::from_millis(1_200);
 const RESIDENT_CHECKED_EVERY: Duration = Duration::from_millis(20);
 /// Smaller requests do not wait for that. They mostly reuse what others have freed, and are too frequent.
 const PAUSED_FROM_BYTES: usize = 1 << 20;
 /// Room for what arrives without a permit, such as replicas.
 const UNPERMITTED_BYTES: usize = 32 << 20;
+
+/// The oldest requests exceed the pool. Those that wait behind them leave so much of the process free for their copies.
+const KEPT_FREE_BYTES: usize = 56 << 20;
+/// Requests of up to this length still run side by side, however little is free.
+const LENT_BYTES_MIN: usize = 4 << 20;
 
 /// Shorter commands and request bodies need no permit.
 pub const SHORT_INPUT_BYTES: usize = 16 << 10;
@@ -50,8 +55,12 @@ pub struct Pool(Arc<Shared>);
 #[derive(Debug)]
 struct Shared {
     state: Lock<State>,
+    /// Its part of the budget. The ledger has less while the process is nearly as large as that budget.
+    capacity: AtomicUsize,
     /// What the store leaves of its budget.
     spare_bytes: AtomicUsize,
+    /// What one long write may count on, if it waits.
+    lasting_spare_bytes: AtomicUsize,
     /// What the resident memory of the process leaves of it.
     free_bytes: AtomicUsize,
 }
@@ -65,8 +74,9 @@ struct State {
 impl Default for Pool {
     fn default() -> Self {
         let state = State { ledger: Ledger::new(DEFAULT_CAPACITY), wakers: BTreeMap::new() };
-        let [spare_bytes, free_bytes] = [usize::MAX; 2].map(AtomicUsize::new);
-        Self(Arc::new(Shared { state: Lock::new(state), spare_bytes, free_bytes }))
+        let [spare_bytes, lasting_spare_bytes, free_bytes] = [usize::MAX; 3].map(AtomicUsize::new);
+        let capacity = AtomicUsize::new(DEFAULT_CAPACITY);
+        Self(Arc::new(Shared { state: Lock::new(state), capacity, spare_bytes, lasting_spare_bytes, free_bytes }))
     }
 }
 
@@ -77,7 +87,7 @@ impl Pool {
     }
 
     pub fn capacity(&self) -> usize {
-        self.0.state.lock().ledger.capacity
+        self.0.capacity.load(Relaxed)
     }
 
     /// A request that needs more would take the node beyond its budget, even if it were the only one.
@@ -94,9 +104,8 @@ impl Pool {
         self.0.spare_bytes.load(Relaxed)
     }
 
-    /// At least what the writes of clients leave of the budget. Replicas and logs take a part of that, mostly for a moment.
-    pub(super) fn usual_spare_bytes(&self) -> usize {
-        self.spare_bytes().max(2 * self.capacity())
+    pub(super) fn lasting_spare_bytes(&self) -> usize {
+        self.0.lasting_spare_bytes.load(Relaxed)
     }
 
     pub(super) fn taken(&self) -> usize {
@@ -104,6 +113,7 @@ impl Pool {
     }
 
     pub(super) fn set_capacity(&self, bytes: usize) {
+        self.0.capacity.store(bytes, Relaxed);
         self.change(|ledger| ledger.capacity = bytes);
     }
 
@@ -111,8 +121,14 @@ impl Pool {
         self.0.spare_bytes.store(bytes, Relaxed);
     }
 
+    pub(super) fn note_lasting_spare(&self, bytes: usize) {
+        self.0.lasting_spare_bytes.store(bytes, Relaxed);
+    }
+
     pub(super) fn note_free(&self, bytes: usize) {
         self.0.free_bytes.store(bytes, Relaxed);
+        let lent_bytes = bytes.saturating_sub(KEPT_FREE_BYTES).max(LENT_BYTES_MIN).min(self.capacity());
+        self.change(|ledger| ledger.capacity = lent_bytes);
     }
 
     /// Pauses while the process is so large that so many more bytes would exceed its budget.
@@ -293,6 +309,17 @@ mod tests {
         assert_eq!(pool.script_bytes_max(), 50 << 20);
         pool.note_spare(0);
         assert_eq!(pool.script_bytes_max(), REQUEST_BYTES_MIN);
+    }
+
+    #[test]
+    fn a_process_near_its_budget_lets_fewer_long_commands_arrive_at_once() {
+        let pool = Pool::default();
+        let [first, second] = [Stage::Commands; 2].map(|stage| pool.permit(stage));
+        pool.note_free(KEPT_FREE_BYTES);
+        assert!(first.try_reserve(3 << 20));
+        assert!(!second.try_reserve(3 << 20));
+        pool.note_free(2 * KEPT_FREE_BYTES);
+        assert!(second.try_reserve(3 << 20));
     }
 
     #[tokio::test(start_paused = true)]

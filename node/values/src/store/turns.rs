@@ -126,7 +126,7 @@ pub enum NoMemory {
 /// Waits until a write of so many bytes may run: for the memory of its copies, and for its turn if it needs one.
 pub async fn reserve_to_run(running: &Permit, store: Option<&Store>, bytes: usize) -> Result<Option<Turn>, NoMemory> {
     let copy_bytes = RUNNING_COPIES * bytes;
-    if copy_bytes > running.pool().usual_spare_bytes().saturating_add(UNUSED_BY_PROGRAM_BYTES) {
+    if copy_bytes > running.pool().lasting_spare_bytes().saturating_add(UNUSED_BY_PROGRAM_BYTES) {
         return Err(NoMemory::TooLong);
     }
     if !store.is_some_and(|store| needs_turn(store, bytes)) {

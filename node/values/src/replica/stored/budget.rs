@@ -129,6 +129,14 @@ impl Budget {
         self.room().saturating_sub(entry_bytes + self.other_bytes)
     }
 
+    /// Logs and replicas take a part of the reserve for a moment. Only the replicas of a lost member take most of it, and for long.
+    #[cfg(feature = "store")]
+    pub(crate) fn lasting_spare(self, entry_bytes: usize) -> usize {
+        let has_taken_reserve = entry_bytes > self.counted_max(Level::HalfReserve);
+        let lasting_bytes = if has_taken_reserve { entry_bytes } else { entry_bytes.min(self.usual_limit()) };
+        self.room().saturating_sub(lasting_bytes)
+    }
+
     /// At 1, clients can add nothing.
     pub(crate) fn fill(self, entry_bytes: usize) -> f64 {
         match self.counted_max(Level::Clients) {
@@ -209,6 +217,15 @@ mod tests {
         assert!(lacks(Budget::of_process(PROCESS_BYTES + ROOM), ROOM / 10 * 8));
         assert!(!lacks(Budget::of_process(PROCESS_BYTES + ROOM), ROOM / 2));
         assert!(!lacks(Budget::of_store(ROOM), ROOM));
+    }
+
+    #[cfg(feature = "store")]
+    #[test]
+    fn only_entries_that_take_most_of_the_reserve_leave_a_long_write_less_than_a_fifth() {
+        let mut budget = Budget::of_store(ROOM);
+        budget.follow(0, ROOM / 10, None);
+        let spare_at = |percent| budget.lasting_spare(ROOM / 100 * percent) / (ROOM / 100);
+        assert_eq!([50, 80, 84, 90].map(spare_at), [50, 20, 20, 10]);
     }
 
     #[test]

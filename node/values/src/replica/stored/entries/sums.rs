@@ -142,6 +142,11 @@ impl Entries {
         self.budget.spare(self.sums.memory())
     }
 
+    #[cfg(feature = "store")]
+    pub(crate) fn lasting_spare_memory(&self) -> usize {
+        self.budget.lasting_spare(self.sums.memory())
+    }
+
     /// Whether the store would still be beyond the level of clients if this much more came, and that much went.
     pub(crate) fn stays_beyond_limits(&self, coming: Room, going: Room) -> bool {
         let values = self.sums.values;
