@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::circumstances::Circumstances;
 use super::full_stores;
 use super::loss_rules::Case;
+use super::owners::HANDOVER_MAX;
 use crate::incident::findings::{Breach, Property, Subject};
 use crate::incident::history::{NodeState, Nodes, Operation, Outcome, Period, Process, Snapshot, Volume, overlap};
 use crate::incident::known_faults::KnownFault;
@@ -127,14 +128,34 @@ impl Inquiry<'_> {
 
     fn of_leases(&self) -> Option<KnownFault> {
         match self.property {
+            Property::OneOwner if self.has_partition_beside_member_without_rule() => {
+                Some(KnownFault::MemberWithoutTheRuleMakesTwoOwners)
+            }
             Property::OneOwner if self.has_partition_moved() => Some(KnownFault::MovingPartitionMakesTwoOwners),
             Property::OneOwner if self.has_started_before_cut() => Some(KnownFault::StartBeforeACutMakesTwoOwners),
+            Property::OneOwner if self.has_paused_in_its_start() => Some(KnownFault::PauseInAHandoverMakesTwoOwners),
             Property::RunsOnce if self.has_partition_moved() && !self.run.settings.drift_in(LEASE).is_zero() => {
                 Some(KnownFault::MovingPartitionOverlapsAShard)
             }
             Property::Serves if self.has_holder_awaited_seeds() => Some(KnownFault::HolderStartsBesideSilentSeeds),
+            Property::Serves if self.has_gap_awaited_holder() => Some(KnownFault::ReturningHolderDelaysKeysInAGap),
             _ => None,
         }
+    }
+
+    /// Whether a partition has begun within the last lease, while a member knows nothing of leases.
+    fn has_partition_beside_member_without_rule(&self) -> bool {
+        let recently = self.at.saturating_sub(LEASE)..=self.at;
+        let mut nodes = self.run.around(&self.moment()).iter().flat_map(|now| &now.nodes);
+        nodes.any(|node| node.lacks_rule) && self.run.splits.iter().any(|split| recently.contains(&split.start))
+    }
+
+    /// Whether a node that has just started pauses before the handover of its keys has ended.
+    fn has_paused_in_its_start(&self) -> bool {
+        let handover = self.run.around(&(self.at..self.at + HANDOVER_MAX));
+        let before = self.run.around(&(self.at.saturating_sub(LEASE)..self.at));
+        let mut paused = handover.iter().flat_map(|now| now.nodes_with(|node| node.process == Process::Paused));
+        paused.any(|node| before.iter().any(|now| !now.nodes[node].process.exists()))
     }
 
     /// Whether two different partitions have followed each other within the last two leases.
@@ -169,6 +190,18 @@ impl Inquiry<'_> {
         let mut nodes = self.run.around(&operation.time).iter().flat_map(|now| &now.nodes);
         let awaits_seeds = |node: &NodeState| node.has_vote && node.reason.as_deref() == Some("seeds_silent");
         self.run.settings.saves && nodes.any(awaits_seeds)
+    }
+
+    /// Whether an operation has timed out beside a gap, while a member was back at its node and had no majority yet.
+    fn has_gap_awaited_holder(&self) -> bool {
+        let Some(operation) = self.operation().filter(|operation| operation.outcome == Outcome::Unknown) else {
+            return false;
+        };
+        self.run.around(&operation.time).iter().any(|now| {
+            let caller = &now.nodes[operation.node];
+            let is_returning = |member: &usize| now.nodes[*member].reason.as_deref() == Some("no_majority");
+            caller.has_gap && caller.present.iter().any(is_returning)
+        })
     }
 }
 

@@ -12,7 +12,7 @@ use crate::incident::findings::{Findings, Property, Rule};
 use crate::incident::history::{Period, Served, Snapshot};
 
 /// Gossip between members that reach each other takes at most 300 ms, and a request may already be on its way.
-const HANDOVER_MAX: Duration = Duration::from_millis(500);
+pub(super) const HANDOVER_MAX: Duration = Duration::from_millis(500);
 
 pub(super) fn check(run: &Circumstances<'_>, findings: &mut Findings) {
     let mut by_key = OrderedMap::<_, Vec<Served>>::new();

@@ -22,6 +22,36 @@ fn two_owners_in_one_partition_are_known_only_if_a_node_has_started_just_before_
 }
 
 #[test]
+fn two_owners_are_known_beside_a_member_without_the_rule_only_when_a_partition_begins() {
+    let take_turns_at = |second| {
+        let cut = Story::of(MAJORITY).at(5).change(&[N3], |node| node.lacks_rule = true).at(10).cut(&[N1]);
+        cut.at(second).serve_alone(&[N2, N3]).serve(&[N1, N2].repeat(6))
+    };
+    take_turns_at(11).assert_shows(KnownFault::MemberWithoutTheRuleMakesTwoOwners);
+    take_turns_at(30).assert_is_new(Property::OneOwner);
+}
+
+#[test]
+fn two_owners_are_known_beside_a_pause_only_if_that_node_has_just_started() {
+    let pause_at = |second| {
+        let restarted = Story::of(MAJORITY).at(5).crash(&[N2]).at(9).start(&[N2]).settle();
+        restarted.at(second).change(&[N2], |node| node.process = Process::Paused).serve(&[N1, N2].repeat(6))
+    };
+    pause_at(10).assert_shows(KnownFault::PauseInAHandoverMakesTwoOwners);
+    pause_at(30).assert_is_new(Property::OneOwner);
+}
+
+#[test]
+fn a_timeout_beside_a_returning_member_is_known_only_in_a_gap() {
+    let wait = |has_gap| {
+        let returned = Story::of(MAJORITY).at(10).change(&[N3], |node| node.reason = Some("no_majority".into()));
+        returned.change(&[N1], |node| node.has_gap = has_gap).time_out(N1).change(&[N1], |node| node.has_gap = false)
+    };
+    wait(true).assert_shows(KnownFault::ReturningHolderDelaysKeysInAGap);
+    wait(false).assert_is_new(Property::Serves);
+}
+
+#[test]
 fn a_shard_that_runs_twice_is_known_only_if_a_clock_drifts_while_a_partition_moves() {
     let shard = || Task::Shard { work: "queue".into(), number: 0 };
     let run_twice = |story: Story| story.begin(N1, shard()).begin(N2, shard());
