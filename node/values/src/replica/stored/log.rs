@@ -14,7 +14,7 @@ pub(crate) use self::records::Records;
 use super::GROUPS_LOG2;
 use super::collection::Kind;
 use super::encoding::{Item, encode};
-use super::entries::{Base, Entry, KeyValue};
+use super::entries::{Base, Entry};
 use super::past::History;
 use super::positions::PositionNote;
 
