@@ -132,8 +132,8 @@ impl Inquiry<'_> {
                 Some(KnownFault::MemberWithoutTheRuleMakesTwoOwners)
             }
             Property::OneOwner if self.has_partition_moved() => Some(KnownFault::MovingPartitionMakesTwoOwners),
-            Property::OneOwner if self.has_started_before_cut() => Some(KnownFault::StartBeforeACutMakesTwoOwners),
             Property::OneOwner if self.has_paused_in_its_start() => Some(KnownFault::PauseInAHandoverMakesTwoOwners),
+            Property::OneOwner if self.has_started_before_cut() => Some(KnownFault::StartBeforeACutMakesTwoOwners),
             Property::RunsOnce if self.has_partition_moved() && !self.run.settings.drift_in(LEASE).is_zero() => {
                 Some(KnownFault::MovingPartitionOverlapsAShard)
             }
