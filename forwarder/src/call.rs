@@ -221,7 +221,7 @@ impl<B> Call<B> {
         self.finish(outcome);
     }
 
-    /// This node is shutting down, which ends the handler that runs here.
+    /// The handler that runs here ends without a result: this node is shutting down, or has lost the key.
     pub fn cut_off(&mut self) {
         self.finish(Outcome::Unknown(Unknown::Lost));
     }

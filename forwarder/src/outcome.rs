@@ -169,7 +169,7 @@ pub enum Unknown {
     /// The deadline passed before the answer arrived.
     #[error("the deadline passed without an answer; the call may have run, or may still run")]
     Deadline,
-    /// The connection to the owner ended before the answer arrived.
+    /// The connection to the owner ended before the answer arrived, or the owner lost the key while the call ran.
     #[error("the connection to the owner ended before the answer; the call may have run")]
     Lost,
 }

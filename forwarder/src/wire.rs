@@ -264,7 +264,7 @@ impl<'a> StreamHeader<'a> {
 
     /// The whole frame.
     pub fn encode(&self) -> Vec<u8> {
-        encode_opening(Self::KIND, self)
+        encode_without_body(Self::KIND, self)
     }
 
     /// Decodes the header of a frame. `None` if the frame has another kind.
@@ -300,7 +300,7 @@ impl<'a> ExchangeHeader<'a> {
 
     /// The whole frame.
     pub fn encode(&self) -> Vec<u8> {
-        encode_opening(Self::KIND, self)
+        encode_without_body(Self::KIND, self)
     }
 
     /// Decodes the header of a frame. `None` if the frame has another kind.
@@ -312,8 +312,39 @@ impl<'a> ExchangeHeader<'a> {
     }
 }
 
-/// The first frame of a stream, which has no body.
-fn encode_opening(kind: u8, header: &impl Serialize) -> Vec<u8> {
+/// The reply to an attempt that may have had an effect, and must not be acknowledged. It is sent on a lane. Earlier
+/// releases skip it, and wait until the call's deadline.
+#[derive(Copy, Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct InDoubt {
+    /// The number of the attempt.
+    pub seq: u64,
+}
+
+impl InDoubt {
+    const KIND: u8 = 13;
+
+    /// The reply to the attempt with this number.
+    pub fn new(seq: u64) -> Self {
+        Self { seq }
+    }
+
+    /// The whole frame.
+    pub fn encode(&self) -> Vec<u8> {
+        encode_without_body(Self::KIND, self)
+    }
+
+    /// Decodes a whole frame. `None` if it has another kind.
+    ///
+    /// # Errors
+    /// If the frame is malformed. The peer is at fault.
+    pub fn decode(frame: &[u8]) -> Result<Option<Self>, Malformed> {
+        let (prefix, header, _) = Prefix::split(frame)?;
+        (prefix.kind == Self::KIND).then(|| codec::decode_known(header)).transpose()
+    }
+}
+
+fn encode_without_body(kind: u8, header: &impl Serialize) -> Vec<u8> {
     let mut out = Vec::with_capacity(usual_frame_bytes(0));
     out.resize(PREFIX_BYTES, 0);
     codec::encode(header, &mut out);
@@ -496,6 +527,14 @@ mod tests {
         let mut bytes = Vec::new();
         Frame::Call(long).encode(b"", &mut bytes);
         assert_eq!(Frame::decode(&bytes), Err(Malformed::OutOfRange("key")));
+    }
+
+    #[test]
+    fn a_reply_in_doubt_keeps_its_bytes_and_is_skipped_as_a_frame() {
+        let bytes = InDoubt::new(7).encode();
+        assert_eq!(bytes, [5, 0, 0, 0, 13, VERSION, 1, 0, 7]);
+        assert_eq!(InDoubt::decode(&bytes), Ok(Some(InDoubt::new(7))));
+        assert_eq!(Frame::decode(&bytes), Ok(None));
     }
 
     #[test]

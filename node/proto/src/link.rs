@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use swimring_forwarder::wire::{Frame, Prefix};
+use swimring_forwarder::wire::{Frame, InDoubt, Prefix};
 use swimring_forwarder::{NeverSent, Unsent};
 use swimring_membership::codec::Malformed;
 use swimring_membership::ordered::OrderedMap;
@@ -484,6 +484,15 @@ impl<T, B: AsRef<[u8]> + Clone> Link<T, B> {
             Some(frame) => Ok(self.handle(now, on, frame, body)),
             None => Ok(Arrival::Nothing),
         }
+    }
+
+    /// Ends an attempt whose effect the other process does not know. Returns its token, unless it has ended already.
+    pub fn handle_doubt(&mut self, now: Instant, on: ConnId, doubt: InDoubt) -> Option<T> {
+        self.hear(now, on);
+        self.has_answered = true;
+        let pending = self.pending.remove(&doubt.seq);
+        self.after_step();
+        pending.map(|pending| pending.token)
     }
 
     /// Handles a frame that came `on` a connection, and its body.

@@ -230,7 +230,7 @@ impl<B> OutboundCall<B> {
         self.call.give_up(why);
     }
 
-    /// This node is shutting down, which ends the handler that runs here.
+    /// The handler that runs here ends without a result: this node is shutting down, or has lost the key.
     pub fn cut_off(&mut self) {
         self.call.cut_off();
     }

@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use swimring_forwarder::wire::{Frame, Refusal};
+use swimring_forwarder::wire::{Frame, InDoubt, Refusal};
 use swimring_forwarder::{Admission, AdmissionStats, NotExecuted, Outcome, Unknown, Why};
 use swimring_membership::{Instance, NodeId, Rng};
 use swimring_proto::{inbound_call, outbound_call};
@@ -56,7 +56,7 @@ use crate::bodies::EndOnDrop;
 use crate::gossip::{Input, PublishedReason, ToDial};
 use crate::majority::MajorityState;
 use crate::publisher::Published;
-use crate::service::{self, HandlerError, HandlerResult, Services, if_run};
+use crate::service::{self, HandlerError, HandlerResult, Services};
 use crate::telemetry::event_log::EventLog;
 use crate::telemetry::requests::Requests;
 use crate::telemetry::{metrics, trace};
@@ -139,18 +139,21 @@ pub struct CallResponse {
 }
 
 fn outcome_of(result: HandlerResult) -> Outcome<Bytes> {
-    match if_run(result) {
-        Some(Ok(body)) => Outcome::Ok(body),
-        Some(Err(error)) => Outcome::Executed(error),
-        None => Outcome::NotExecuted(NotExecuted::because(Refusal::NotOwner.into())),
+    match result {
+        Ok(body) => Outcome::Ok(body),
+        Err(HandlerError::Failed(error)) => Outcome::Executed(error),
+        Err(HandlerError::NotOwner) => Outcome::NotExecuted(NotExecuted::because(Refusal::NotOwner.into())),
+        Err(HandlerError::Unknown) => Outcome::Unknown(Unknown::Lost),
     }
 }
 
 /// The frame and the body that tell a caller what the handler has returned.
-fn reply_of(seq: u64, fence: u64, result: HandlerResult) -> (Frame<'static>, Bytes) {
-    match if_run(result) {
-        Some(result) => inbound_call::reply(seq, fence, result),
-        None => (inbound_call::refusal(seq, (Refusal::NotOwner, None)), Bytes::new()),
+fn reply_of(seq: u64, fence: u64, result: HandlerResult) -> Result<(Frame<'static>, Bytes), InDoubt> {
+    match result {
+        Ok(body) => Ok(inbound_call::reply(seq, fence, Ok(body))),
+        Err(HandlerError::Failed(error)) => Ok(inbound_call::reply(seq, fence, Err(error))),
+        Err(HandlerError::NotOwner) => Ok((inbound_call::refusal(seq, (Refusal::NotOwner, None)), Bytes::new())),
+        Err(HandlerError::Unknown) => Err(InDoubt::new(seq)),
     }
 }
 

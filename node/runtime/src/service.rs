@@ -20,7 +20,7 @@ use swimring_ring::{Hashing, KeyHash, KeyHasher, Placement};
 use tower::Service;
 
 pub use self::handler_error::HandlerError;
-pub(crate) use self::handler_error::{HandlerResult, if_run};
+pub(crate) use self::handler_error::HandlerResult;
 pub(crate) use self::starting::{Begun, Handle, Handles, Remaining, drop_catching, end, is_deep, ready, run};
 use crate::bodies::Duplex;
 use crate::telemetry::meter::Meter;

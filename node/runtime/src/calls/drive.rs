@@ -17,7 +17,7 @@ use super::load::ServedCall;
 use super::{CallOptions, CallResponse, Calls, Report};
 use crate::bodies::DuplexCall;
 use crate::sabotage;
-use crate::service::{self, CallParts, HandlerResult};
+use crate::service::{self, CallParts, HandlerError, HandlerResult};
 
 /// One outbound call, from its options to its outcome.
 pub(super) struct Driver<'a> {
@@ -198,9 +198,11 @@ impl<'a> Driver<'a> {
     }
 
     fn note_result(&mut self, result: HandlerResult) {
-        match service::if_run(result) {
-            Some(result) => self.call.ran(result),
-            None => self.call.not_run(&mut self.state(), Refusal::NotOwner),
+        match result {
+            Ok(body) => self.call.ran(Ok(body)),
+            Err(HandlerError::Failed(error)) => self.call.ran(Err(error)),
+            Err(HandlerError::NotOwner) => self.call.not_run(&mut self.state(), Refusal::NotOwner),
+            Err(HandlerError::Unknown) => self.call.cut_off(),
         }
     }
 

@@ -8,7 +8,7 @@ use std::task::Poll;
 use bytes::Bytes;
 use quinn::{RecvStream, SendStream};
 use smallvec::SmallVec;
-use swimring_forwarder::wire::{Frame, HEADER_BYTES_MAX, LANE_BODY_BYTES_MAX, PREFIX_BYTES};
+use swimring_forwarder::wire::{Frame, HEADER_BYTES_MAX, InDoubt, LANE_BODY_BYTES_MAX, PREFIX_BYTES};
 use swimring_membership::Instant;
 use swimring_membership::codec::Malformed;
 use swimring_proto::hello::Class;
@@ -189,10 +189,14 @@ fn take_frames(session: &Session, buffer: &[u8], reader: &mut Reader) -> Result<
     reader.note_handling(now);
     let mut taken = 0;
     let mut arrivals = Arrivals::new();
+    let mut in_doubt = Vec::new();
     let (problem, over, mut over_soft_limit) = session.link.queue(|link| {
-        let problem = handle_group(link, now, session.conn, buffer, &mut taken, &mut arrivals).err();
+        let problem = handle_group(link, now, session.conn, buffer, &mut taken, &mut arrivals, &mut in_doubt).err();
         (problem, link.over().next().is_some(), link.is_over_soft_limit())
     });
+    for token in in_doubt {
+        let _ = token.send(Report::Lost);
+    }
     for arrival in arrivals.drain(..) {
         on_arrival(session, arrival, over_soft_limit, Some(reader));
         if reader.has_responses(BATCH) {
@@ -222,13 +226,20 @@ fn handle_group<'a>(
     buffer: &'a [u8],
     taken: &mut usize,
     arrivals: &mut Arrivals<'a>,
+    in_doubt: &mut Vec<Token>,
 ) -> Result<(), Malformed> {
     for _ in 0..group_size(link.pending_count()) {
         let length = Frame::length(&buffer[*taken..], LANE_BODY_BYTES_MAX)?;
         let Some(frame) = length.and_then(|length| buffer.get(*taken..*taken + length)) else {
             break;
         };
-        arrivals.push(link.handle_frame(now, on, frame)?);
+        match link.handle_frame(now, on, frame)? {
+            Arrival::Nothing => {
+                let doubt = InDoubt::decode(frame)?;
+                in_doubt.extend(doubt.and_then(|doubt| link.handle_doubt(now, on, doubt)));
+            }
+            arrival => arrivals.push(arrival),
+        }
         *taken += frame.len();
     }
     Ok(())

@@ -97,8 +97,10 @@ impl Reader {
         if self.responses.capacity() == 0 {
             self.responses.reserve(RESPONSES_CAPACITY);
         }
-        let (frame, body) = reply_of(ticket.permit.seq(), ticket.fence, result);
-        frame.encode(&body, &mut self.responses);
+        match reply_of(ticket.permit.seq(), ticket.fence, result) {
+            Ok((frame, body)) => frame.encode(&body, &mut self.responses),
+            Err(doubt) => self.responses.extend(doubt.encode()),
+        }
         calls.inbound.admission().complete(now, ticket.permit);
     }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quinn::{RecvStream, VarInt};
-use swimring_forwarder::wire::{CallHeader, Refusal, Scope};
+use swimring_forwarder::wire::{CallHeader, InDoubt, Refusal, Scope};
 use swimring_forwarder::{Incoming, Ownership, Permit, Verdict};
 use swimring_membership::codec::{Blob, Slice};
 use swimring_membership::{Instant, NodeId, OfferId};
@@ -313,8 +313,10 @@ async fn run_duplex(
         Err(error) => Err(error),
     };
     let Some(result) = exchange.run(seq, run).await else { return };
-    let (frame, body) = reply_of(seq, fence, within_limit(result, bytes_max));
-    exchange.answer(&frame, body, slot).await;
+    match reply_of(seq, fence, within_limit(result, bytes_max)) {
+        Ok((frame, body)) => exchange.answer(&frame, body, slot).await,
+        Err(doubt) => send_doubt(&slot.link, slot.on, doubt),
+    }
 }
 
 /// Sends the response of a call that has run.
@@ -332,8 +334,15 @@ async fn finish(slot: CallSlot, fence: u64, result: HandlerResult) {
         Box::pin(link.wait_for_room()).await;
     }
     drop(slot);
-    let (frame, body) = reply_of(seq, fence, within_limit(result, calls.body_bytes_max));
-    link.queue(|link| link.answer(on, &frame, body));
+    match reply_of(seq, fence, within_limit(result, calls.body_bytes_max)) {
+        Ok((frame, body)) => link.queue(|link| link.answer(on, &frame, body)),
+        Err(doubt) => send_doubt(&link, on, doubt),
+    }
+}
+
+#[cold]
+fn send_doubt(link: &PeerLink, on: ConnId, doubt: InDoubt) {
+    link.queue(|link| link.reply_encoded(on, &mut doubt.encode()));
 }
 
 /// Refuses a call that was read at `read`.

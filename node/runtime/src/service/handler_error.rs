@@ -12,8 +12,7 @@ pub enum HandlerError {
     Failed(Bytes),
     /// The key has moved away, and the call has had no effect. The node refuses it.
     NotOwner,
-    /// The call may have had an effect, and must not be acknowledged. No frame says that, so the node stays silent, and
-    /// the caller's outcome is `Unknown` at its deadline.
+    /// The call may have had an effect, and must not be acknowledged. Its caller goes on as after a lost connection.
     Unknown,
 }
 
@@ -24,13 +23,3 @@ impl<E: Into<ServiceError>> From<E> for HandlerError {
 }
 
 pub(crate) type HandlerResult = Result<Bytes, HandlerError>;
-
-/// The response or the error of a call that has run. `None`: this node is not the owner.
-pub(crate) fn if_run(result: HandlerResult) -> Option<Result<Bytes, Bytes>> {
-    match result {
-        Ok(body) => Some(Ok(body)),
-        Err(HandlerError::Failed(error)) => Some(Err(error)),
-        Err(HandlerError::NotOwner) => None,
-        Err(HandlerError::Unknown) => unreachable!("such a call never ends by itself"),
-    }
-}

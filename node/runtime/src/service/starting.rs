@@ -59,11 +59,7 @@ fn poll_slot<E: Into<HandlerError>>(
 ) -> Poll<HandlerResult> {
     let answer = ready!(slot.as_mut().as_pin_mut().map_or(Poll::Pending, |future| future.poll(context)));
     slot.set(None);
-    match answer.map_err(Into::into) {
-        // The deadline or a cancellation ends the call.
-        Err(HandlerError::Unknown) => Poll::Pending,
-        answer => Poll::Ready(answer),
-    }
+    Poll::Ready(answer.map_err(Into::into))
 }
 
 struct ServiceStarter<S: Service<Request>> {

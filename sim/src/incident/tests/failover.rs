@@ -8,6 +8,11 @@ fn a_host_that_vanishes_between_epochs_delays_only_its_own_keys() {
 }
 
 #[test]
+fn a_write_that_is_open_in_a_false_removal_ends_before_its_deadline() {
+    passes("mended/write-waits-after-a-false-removal", "");
+}
+
+#[test]
 fn an_owner_that_the_leader_cannot_reach_asks_for_the_next_epoch() {
     let plan = std::fs::read_to_string("plans/mended/leader-cannot-reach-an-owner.plan").unwrap();
     assert_eq!(Incident::run(&Script::parse(&plan).unwrap(), 4).verdict(), Verdict::Clean);
