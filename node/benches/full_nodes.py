@@ -31,6 +31,8 @@ WRITTEN_AT_ONCE = 500
 # Nothing tells when a takeover has ended if the other nodes lack the room for all replicas.
 TAKEOVER_SECONDS = 15
 LONG_LISTS = 16
+HASHES = 40
+FIELDS_AT_ONCE = 20
 LONGEST_BYTES = 15_000_000
 LONG_CLIENTS = 12
 MIXED_BYTES = [100_000, 500_000, 1_500_000, 4_000_000, 10_000_000, LONGEST_BYTES]
@@ -133,6 +135,21 @@ def lose_a_member_beside_long_writes(cluster: LimitedCluster, _: Namespace) -> N
     report(cluster, "SIGKILL for d beside long writes")
 
 
+def refill_after_deletions_in_hashes(cluster: LimitedCluster, _: Namespace) -> None:
+    value = "v" * 1_000
+    with Client(cluster.ports["a"]) as client:
+        for batch in itertools.count():
+            fields = [part for number in range(FIELDS_AT_ONCE) for part in (f"{batch}:{number}", value)]
+            replies = client.pipeline([["HSET", f"hash{key}", *fields] for key in range(HASHES)])
+            if all(isinstance(reply, ErrorReply) for reply in replies):
+                break
+        for filled in range(batch):
+            names = [f"{filled}:{number}" for number in range(0, FIELDS_AT_ONCE, 2)]
+            client.pipeline([["HDEL", f"hash{key}", *names] for key in range(HASHES)])
+    fill(cluster, 100_000)
+    report(cluster, "long values after deletions in hashes")
+
+
 def lose_and_regain_members(cluster: LimitedCluster, arguments: Namespace) -> None:
     fill(cluster, arguments.value_bytes)
     cluster.settle()
@@ -156,6 +173,7 @@ TRIALS: list[Callable[[LimitedCluster, Namespace], None]] = [
     overwrite_longest_value,
     write_and_read_long_values,
     lose_a_member_beside_long_writes,
+    refill_after_deletions_in_hashes,
 ]
 
 

@@ -48,6 +48,7 @@ pub(crate) mod positions;
 pub mod receipts;
 pub(crate) mod requests;
 pub(super) mod reservations;
+mod stripe;
 pub(super) mod tombstones;
 pub(super) mod versions;
 pub(crate) mod view;

@@ -12,7 +12,9 @@ pub use self::element::Element;
 use self::element::{Form, NUMBER_BYTES, SortKey, order_of};
 use self::index::Index;
 use self::records::length_bytes;
+pub(super) use self::tree::Vacated;
 use self::tree::{Records, Tree};
+use super::stripe::Stripe;
 
 mod edit;
 mod element;
@@ -279,6 +281,21 @@ impl Collection {
             last_cursor = Some(reference.cursor);
         }
         (found, 0)
+    }
+
+    /// Moves some of its memory out of a stripe, from a position on. The positions of the index follow those of the elements.
+    pub(super) fn vacate(&mut self, stripe: &mut Stripe, from: usize) -> Vacated {
+        let len = self.len();
+        match &mut self.index {
+            Some(index) if from >= len => {
+                let vacated = index.vacate(stripe, from - len);
+                Vacated { next: vacated.next.map(|next| len + next), ..vacated }
+            }
+            index => {
+                let vacated = self.elements.vacate(stripe, from);
+                Vacated { next: vacated.next.or(index.is_some().then_some(len)), ..vacated }
+            }
+        }
     }
 
     /// Applies encoded edits. Those that do not fit the collection change nothing.

@@ -9,7 +9,8 @@ use siphasher::sip::SipHasher13;
 
 use super::element::SortKey;
 use super::records::{Shape, push_field, take_field};
-use super::tree::Tree;
+use super::tree::{Tree, Vacated};
+use crate::replica::stored::stripe::Stripe;
 
 const SHAPE: Shape = Shape(1);
 
@@ -69,6 +70,10 @@ impl Index {
 
     pub(super) fn bytes(&self) -> usize {
         self.0.bytes()
+    }
+
+    pub(super) fn vacate(&mut self, stripe: &mut Stripe, from: usize) -> Vacated {
+        self.0.vacate(stripe, from)
     }
 
     /// The references from a cursor on.

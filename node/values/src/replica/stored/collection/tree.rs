@@ -7,7 +7,10 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+pub(in crate::replica::stored) use self::vacating::Vacated;
 use super::records::Shape;
+
+mod vacating;
 
 /// Most children of a branch.
 const WIDTH: usize = 32;

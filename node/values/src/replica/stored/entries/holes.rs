@@ -1,4 +1,5 @@
-//! Counts the allocations of plain values that were freed, and that no value of their size has taken since.
+//! Counts the allocations of plain values that were freed, and that no value of their size has taken since. It
+//! also counts what open collections have freed.
 //!
 //! That is an upper bound: the allocator returns a page that consists of holes only.
 
@@ -13,17 +14,37 @@ pub(super) struct Holes {
     by_size: [usize; SIZES],
     /// With the places of their entries.
     memory: usize,
+    /// What open collections have freed. Each edit changes the size of a leaf, so these holes have no count by size.
+    among_leaves: usize,
+    /// The memory of the collection that was taken away last. An edit counts it again at once.
+    last_collection: usize,
 }
 
 impl Default for Holes {
     fn default() -> Self {
-        Self { by_size: [0; SIZES], memory: 0 }
+        Self { by_size: [0; SIZES], memory: 0, among_leaves: 0, last_collection: 0 }
     }
 }
 
 impl Holes {
     pub(super) fn memory(&self) -> usize {
-        self.memory
+        self.memory + self.among_leaves
+    }
+
+    /// Whether they are a good part of all holes. Otherwise moving all leaves would free little.
+    pub(super) fn lie_among_leaves(&self) -> bool {
+        self.among_leaves > self.memory / 16
+    }
+
+    /// Notes that an open collection with so much memory is removed, or is about to change.
+    pub(super) fn add_collection(&mut self, memory: usize) {
+        self.among_leaves += memory;
+        self.last_collection = memory;
+    }
+
+    /// Notes an open collection that is new or has changed. Its growth fills no holes, because they may have other sizes.
+    pub(super) fn return_collection(&mut self, memory: usize) {
+        self.among_leaves -= memory.min(std::mem::take(&mut self.last_collection));
     }
 
     /// Notes that a key and a value of so many bytes were freed.
@@ -57,6 +78,17 @@ impl Holes {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_collection_leaves_holes_as_it_shrinks_and_fills_none_as_it_grows() {
+        let mut holes = Holes::default();
+        for (before, after, expected) in [(1_000, 1_000, 0), (1_000, 400, 600), (400, 5_000, 600)] {
+            holes.add_collection(before);
+            holes.return_collection(after);
+            assert_eq!(holes.memory(), expected);
+        }
+        assert!(holes.lie_among_leaves());
+    }
 
     #[test]
     fn only_a_value_of_the_same_allocated_size_fills_a_hole() {

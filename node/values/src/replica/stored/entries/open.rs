@@ -26,7 +26,7 @@ const JOURNAL_MARGIN_BYTES: usize = 4 << 20;
 pub(super) struct Open {
     /// The key and the kind.
     pub(super) head: KeyValue,
-    collection: Collection,
+    pub(super) collection: Collection,
     pub(super) followers: Followers,
     /// Only then does its index count towards the limit of bytes, so that reads never fill a store.
     has_grown: bool,

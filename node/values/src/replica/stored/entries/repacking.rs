@@ -7,14 +7,12 @@ use super::content::Content;
 use super::holes::Holes;
 use super::{Entries, KeyValue};
 use crate::replica::stored::budget::ENTRY_BYTES;
+use crate::replica::stored::stripe::Stripe;
 
 /// One step moves about so much memory.
 const STEP_BYTES: usize = 512 << 10;
 /// Looking at an entry costs about as much as moving so many bytes.
 const VISIT_BYTES: usize = 32;
-/// A stripe consists of runs of this length. Each has several of the allocator's pages.
-const RUN_BYTES: usize = 4 << 20;
-const STRIPES: usize = 32;
 /// So many groups move for each one that grows. About a sixteenth of their memory then lies in holes.
 const RELOCATED_PER_GROWTH: usize = 16;
 
@@ -28,28 +26,34 @@ pub(crate) struct Repacking {
 
 #[derive(Debug, Default)]
 struct Pass {
-    stripe: usize,
-    /// The position of the next entry.
+    stripe: Stripe,
+    /// The position of the next entry, and that of the next leaf if it is an open collection.
     group: usize,
     at: usize,
-    /// They keep the allocator from offering the holes of the stripe again.
-    plugs: Vec<Vec<u8>>,
+    within: usize,
 }
 
 impl Pass {
-    fn covers(&self, bytes: &[u8]) -> bool {
-        bytes.as_ptr().addr() / RUN_BYTES % STRIPES == self.stripe
-    }
-
-    fn copy_elsewhere(&mut self, bytes: &[u8]) -> Box<[u8]> {
-        loop {
-            let mut copy = Vec::with_capacity(bytes.len());
-            if !self.covers(&copy) {
+    /// Moves an entry, or a part of it, out of the stripe. Returns about how much memory has moved.
+    fn vacate(&mut self, content: &mut Content, holes: &mut Holes) -> usize {
+        let within = std::mem::take(&mut self.within);
+        let mut work_bytes = 0;
+        match content {
+            Content::Flat(KeyValue::Owned(_, bytes)) if self.stripe.covers(bytes) && holes.fill(bytes.len()) => {
+                let mut copy = self.stripe.allocate_elsewhere(|| Vec::with_capacity(bytes.len()));
                 copy.extend_from_slice(bytes);
-                return copy.into();
+                *bytes = copy.into();
+                work_bytes = ENTRY_BYTES + bytes.len();
             }
-            self.plugs.push(copy);
+            Content::Open(open) if holes.lie_among_leaves() => {
+                let vacated = open.collection.vacate(&mut self.stripe, within);
+                self.within = vacated.next.unwrap_or(0);
+                work_bytes = vacated.work_bytes;
+            }
+            _ => {}
         }
+        self.at += usize::from(self.within == 0);
+        work_bytes
     }
 }
 
@@ -80,11 +84,11 @@ impl Entries {
         while work_bytes < STEP_BYTES {
             work_bytes += VISIT_BYTES;
             let Some(group) = self.groups.get_mut(pass.group) else {
-                pass = Pass { stripe: pass.stripe + 1, ..Pass::default() };
+                pass = Pass { stripe: pass.stripe.next()?, ..Pass::default() };
                 break;
             };
             let Some(entry) = group.entries.get_mut(pass.at) else {
-                if pass.stripe == 0 {
+                if pass.stripe.is_first() {
                     group.repack(&self.hasher);
                     work_bytes += pass.at * ENTRY_BYTES;
                 }
@@ -92,31 +96,8 @@ impl Entries {
                 pass.at = 0;
                 continue;
             };
-            if let Content::Flat(KeyValue::Owned(_, bytes)) = &mut entry.content
-                && pass.covers(bytes)
-                && holes.fill(bytes.len())
-            {
-                *bytes = pass.copy_elsewhere(bytes);
-                work_bytes += ENTRY_BYTES + bytes.len();
-            }
-            pass.at += 1;
+            work_bytes += pass.vacate(&mut entry.content, &mut holes);
         }
-        (pass.stripe < STRIPES).then_some(Repacking { holes, pass })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_copy_lies_outside_the_stripe_although_that_has_holes() {
-        let mut values: Vec<Box<[u8]>> = (0..100).map(|byte| vec![byte; 1_000].into()).collect();
-        let value = values.swap_remove(50);
-        drop(values);
-        let mut pass = Pass { stripe: value.as_ptr().addr() / RUN_BYTES % STRIPES, ..Pass::default() };
-        let copy = pass.copy_elsewhere(&value);
-        assert_eq!(copy, value);
-        assert!(!pass.covers(&copy));
+        Some(Repacking { holes, pass })
     }
 }

@@ -103,6 +103,8 @@ impl Sums {
         match &entry.content {
             Content::Flat(KeyValue::Owned(_, bytes)) if by < 0 => self.holes.add(bytes.len()),
             Content::Flat(KeyValue::Owned(_, bytes)) => _ = self.holes.fill(bytes.len()),
+            Content::Open(_) if by < 0 => self.holes.add_collection(memory),
+            Content::Open(_) => self.holes.return_collection(memory),
             _ => {}
         }
         if !entry.is_deleted && entry.expires != NEVER {
