@@ -148,6 +148,8 @@ pub struct NodeState {
     pub is_ready: bool,
     /// The code of the reason why it is not ready, as in `status --json`.
     pub reason: Option<String>,
+    /// Under the majority rule: whether it holds the requests for its keys, for lack of a lease.
+    pub holds_requests: bool,
     pub is_cordoned: bool,
     pub is_ejected: bool,
     /// Whether it is meant to have neither keys nor a vote: it has no weight, or could not follow epochs.

@@ -14,6 +14,9 @@ use crate::incident::history::{Period, Served, Snapshot};
 /// Gossip between members that reach each other takes at most 300 ms, and a request may already be on its way.
 pub(super) const HANDOVER_MAX: Duration = Duration::from_millis(500);
 
+/// How long a node may already have had its lease again when a snapshot shows that.
+const SNAPSHOT_LAG: Duration = Duration::from_millis(100);
+
 pub(super) fn check(run: &Circumstances<'_>, findings: &mut Findings) {
     let mut by_key = OrderedMap::<_, Vec<Served>>::new();
     for served in &run.history.served {
@@ -23,12 +26,29 @@ pub(super) fn check(run: &Circumstances<'_>, findings: &mut Findings) {
         // The nodes take their steps one after the other.
         requests.sort_by_key(|served| served.at);
         for node in run.history.all_nodes() {
-            let claims = run.history.periods(|now| is_claiming(run, now, node, *key));
-            for (claim, _) in claims.iter().filter(|(_, is_claiming)| *is_claiming) {
+            for claim in &claims_of(run, node, *key, requests) {
                 check_claim(run, node, during(requests, claim), findings);
             }
         }
     }
+}
+
+/// A node that holds requests interrupts its claim, unless it serves one meanwhile.
+fn claims_of(run: &Circumstances<'_>, node: usize, key: usize, requests: &[Served]) -> Vec<Period> {
+    let periods = run.history.periods(|now| (is_claiming(run, now, node, key), now.nodes[node].holds_requests));
+    let mut claims: Vec<Period> = Vec::new();
+    for (period, (is_claiming, holds_requests)) in periods {
+        let surely_held = period.start..period.end.saturating_sub(SNAPSHOT_LAG);
+        let is_interrupted = holds_requests && during(requests, &surely_held).iter().all(|served| served.node != node);
+        if !is_claiming || is_interrupted {
+            continue;
+        }
+        match claims.last_mut().filter(|last| last.end == period.start) {
+            Some(last) => last.end = period.end,
+            None => claims.push(period),
+        }
+    }
+    claims
 }
 
 fn is_claiming(run: &Circumstances<'_>, now: &Snapshot, node: usize, key: usize) -> bool {

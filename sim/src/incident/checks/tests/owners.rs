@@ -23,6 +23,14 @@ fn a_key_may_move_away_and_back() {
 }
 
 #[test]
+fn a_key_may_move_away_from_a_node_that_holds_its_requests() {
+    let holding = || two_claims(MAJORITY).serve(&[N1]).change(&[N1], |node| node.holds_requests = true);
+    let back = |story: Story| story.change(&[N1], |node| node.holds_requests = false).serve(&[N1]);
+    assert!(back(holding().serve(&[N2; 10])).findings().violations.is_empty());
+    back(holding().serve(&[N2, N1].repeat(6))).assert_violates(Property::OneOwner);
+}
+
+#[test]
 fn a_minority_serves_no_key_after_its_lease() {
     let cut = || Story::of(MAJORITY).at(10).cut(&[N3]).serve_alone(HOLDERS);
     let stop = |story: Story| story.change(&[N3], |node| node.is_ready = false);
