@@ -52,6 +52,8 @@ impl Formats {
     /// Shared room: the node's store takes the writes that an owner has admitted, evicts for full holders, and says which
     /// tombstones it no longer needs. It came with the same release, and so has the same bit.
     pub const SHARED_ROOM: Self = Self::CLUSTER_IDS;
+    /// Support: the node promises leases to the members that a poll names, and reports its promises. It has that bit too.
+    pub const SUPPORT: Self = Self::CLUSTER_IDS;
 
     /// All formats that this release understands.
     pub const OWN: Self = Self(Self::OF_0_1_6.0 | Self::CLUSTER_IDS.0);

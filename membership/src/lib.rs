@@ -62,7 +62,7 @@ pub use id::{Incarnation, Instance, InvalidName, NAME_BYTES_MAX, Name, NodeId, P
 pub use impairment::{Fault, Impairment};
 pub use members::Members;
 pub use membership::{
-    Delivery, Destination, FENCE_MAX, Founding, Loss, Membership, Observers, Start, Transmit, observers,
+    Delivery, Destination, FENCE_MAX, Founding, LeaseScope, Loss, Membership, Observers, Start, Transmit, observers,
 };
 pub use offers::{OfferId, Offers, SERVICES_MAX, SHARDS_MAX, WORK_MAX, WorkOffer};
 pub use record::{

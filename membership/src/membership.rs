@@ -38,6 +38,7 @@ pub use self::founding::Founding;
 use self::health::LastHeard;
 use self::identity::LocalNode;
 use self::join::{Joiner, ListPart};
+pub use self::leases::LeaseScope;
 use self::leases::Leases;
 pub use self::loss::Loss;
 use self::observer_reports::ObserverReports;
@@ -375,7 +376,7 @@ impl Membership {
                 Timer::Heal => self.on_heal_round(now),
                 Timer::Mesh => self.on_mesh_again(),
                 Timer::Compare => self.on_compare_due(now),
-                Timer::Lease(id) => self.forget_lease(id),
+                Timer::Lease(id) => self.end_lease_timer(id),
                 Timer::Reap(id) => self.on_reap_due(now, id),
             }
         }
@@ -496,6 +497,12 @@ impl Membership {
     /// The member table, which includes this node.
     pub fn roster(&self) -> &Roster {
         &self.roster
+    }
+
+    /// See [`Settings::datagram_bytes_max`](crate::Settings::datagram_bytes_max).
+    #[doc(hidden)]
+    pub fn datagram_bytes_max(&self) -> usize {
+        self.config.datagram_bytes_max
     }
 
     /// The member `id`, if it is listed.

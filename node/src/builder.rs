@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use swimring_forwarder::Limits;
 use swimring_membership::{Name, Preset, Settings};
+use swimring_proto::leases::Tolerance;
 #[cfg(feature = "runtime")]
 use swimring_redis::node::RedisSetup;
 use swimring_ring::{Hashing, Placement};
@@ -387,6 +388,15 @@ impl Builder {
     /// [`settings`](Self::settings).
     pub fn preset(self, preset: Preset) -> Self {
         self.settings(Settings::preset(preset))
+    }
+
+    /// Lets a member be paused or cut off for this long without losing its keys or tasks. Each failover takes longer
+    /// accordingly, unless the member's host reports that its process is gone. Set it on all nodes.
+    ///
+    /// It is raised to 2 s, or lowered to 60 s. By default, the preset decides, and [majority mode](Self::majority) tolerates 0.5 s.
+    pub fn tolerate(mut self, silence: Duration) -> Self {
+        self.host.tolerance = Tolerance::of(silence);
+        self
     }
 
     /// Sets each membership setting, if no preset fits. Default: those of [`Preset::Lan`].

@@ -59,7 +59,8 @@ impl Swimring {
         self.host.ready().await
     }
 
-    /// Whether this node has joined its cluster and owns keys.
+    /// Whether this node has joined its cluster and owns keys. In [majority mode](Builder::majority), it is false before other
+    /// members take these keys over, so ask before each request that arrives on a transport of your own.
     pub fn is_ready(&self) -> bool {
         self.host.is_ready()
     }
@@ -336,6 +337,13 @@ impl Swimring {
     /// Whether this node has reached a majority of its cluster within the last 4 s. Always true without [`Builder::majority`].
     pub fn has_majority(&self) -> bool {
         self.host.has_majority()
+    }
+
+    /// Whether the voters support this node right now, so that no other member serves the keys that `view` gives it. Always
+    /// true without [`Builder::majority`].
+    #[doc(hidden)]
+    pub fn has_lease(&self, view: &View) -> bool {
+        self.host.calls().has_key_lease(view)
     }
 
     /// Lets this node and the members that it reaches serve although they are a minority. Returns false, and changes nothing, if

@@ -42,6 +42,8 @@ impl Membership {
         }
         for id in self.leaseholders() {
             assert_eq!(self.roster.get(id).map(|member| member.state), Some(State::Down), "a leaseholder is down");
+        }
+        for id in self.leases.timed() {
             assert!(self.has_timer(Timer::Lease(id)), "each lease ends");
         }
         for state in [State::Alive, State::Suspect, State::Down, State::Left] {

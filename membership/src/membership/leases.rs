@@ -1,13 +1,24 @@
 //! Members may serve under leases, which are not renewed for a suspect. Their work must not move before those have ended.
 //!
 //! Either the removal waits for that, or the removed member remains a *leaseholder* for so long. Then only those wait
-//! who need exclusion.
+//! who need exclusion. A timer ends such a lease, or the verdict of the voters that the driver reports.
 
 use core::time::Duration;
 
 use super::{Membership, Timer};
-use crate::ordered::OrderedSet;
+use crate::ordered::{OrderedMap, OrderedSet};
 use crate::{BaseLease, Formats, Instant, Member, Members, NodeId, State};
+
+/// What a member may still do under its lease.
+#[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[doc(hidden)]
+#[expect(clippy::exhaustive_enums, reason = "only the packages of Swimring use it")]
+pub enum LeaseScope {
+    /// It may run its tasks.
+    Tasks,
+    /// It may also serve its keys.
+    KeysAndTasks,
+}
 
 #[derive(Debug, Default)]
 pub(super) struct Leases {
@@ -17,7 +28,18 @@ pub(super) struct Leases {
     are_holders_respected: bool,
     /// See [`Membership::enforce_suspicion_floor`].
     enforces_floor: bool,
-    holders: OrderedSet<NodeId>,
+    /// The removed members whose timers run.
+    timed: OrderedSet<NodeId>,
+    /// The removed members that the voters have not cleared.
+    uncleared: OrderedMap<NodeId, LeaseScope>,
+    /// Whether the timers are ignored.
+    trusts_voters: bool,
+}
+
+impl Leases {
+    pub(super) fn timed(&self) -> impl Iterator<Item = NodeId> {
+        self.timed.iter().copied()
+    }
 }
 
 impl Membership {
@@ -52,18 +74,73 @@ impl Membership {
         self.roster.raise_version();
     }
 
-    /// The members that are down, and may still serve. Sorted.
+    /// Takes the removed members that the voters have not cleared, sorted by id. If the voters are trusted, no timer has to
+    /// end too. Returns whether anything has changed.
     #[doc(hidden)]
-    pub fn leaseholders(&self) -> impl Iterator<Item = NodeId> {
-        self.leases.holders.iter().copied()
+    pub fn follow_voters(
+        &mut self,
+        uncleared: impl Iterator<Item = (NodeId, LeaseScope)> + Clone,
+        are_trusted: bool,
+    ) -> bool {
+        let before = self.leases.uncleared.iter().map(|(id, scope)| (*id, *scope));
+        let has_changed = self.leases.trusts_voters != are_trusted || before.ne(uncleared.clone());
+        if has_changed {
+            self.leases.uncleared = uncleared.collect();
+            self.leases.trusts_voters = are_trusted;
+            self.roster.raise_version();
+        }
+        has_changed
     }
 
-    /// The members, with each leaseholder still a suspect. `None` if there is no leaseholder.
+    /// Whether the voters alone end leases.
+    #[doc(hidden)]
+    pub fn trusts_voters(&self) -> bool {
+        self.leases.trusts_voters
+    }
+
+    /// Removes a process that a quorum of the voters no longer supports. It gets no final probe.
+    #[doc(hidden)]
+    pub fn remove_unsupported(&mut self, now: Instant, id: NodeId, boot: u32) {
+        let incarnation = self.roster.present(id).map(|member| member.incarnation);
+        if let Some(incarnation) = incarnation.filter(|incarnation| incarnation.boot == boot && id != self.me.id) {
+            self.suspect(now, id, incarnation, self.me.id);
+            self.declare_gone(now, id, State::Down, incarnation);
+        }
+    }
+
+    /// What a member that is down may still do. `None`: it is no leaseholder.
+    #[doc(hidden)]
+    pub fn lease_scope(&self, id: NodeId) -> Option<LeaseScope> {
+        let is_timed = !self.leases.trusts_voters && self.leases.timed.contains(&id);
+        if is_timed { Some(LeaseScope::KeysAndTasks) } else { self.leases.uncleared.get(&id).copied() }
+    }
+
+    /// The members that are down, and may still serve or run tasks. Each is listed once.
+    #[doc(hidden)]
+    pub fn leaseholders(&self) -> impl Iterator<Item = NodeId> {
+        self.leaseholders_for(LeaseScope::Tasks)
+    }
+
+    /// The members that are down, and whose leases have at least this scope.
+    #[doc(hidden)]
+    pub fn leaseholders_for(&self, scope: LeaseScope) -> impl Iterator<Item = NodeId> {
+        let untimed = self.leases.uncleared.keys().filter(|id| !self.leases.timed.contains(*id));
+        let removed = self.leases.timed.iter().chain(untimed).copied();
+        removed.filter(move |id| self.lease_scope(*id) >= Some(scope))
+    }
+
+    /// The members, with each leaseholder that may serve keys still a suspect. `None` if there is no such leaseholder.
     #[doc(hidden)]
     pub fn members_by_lease(&self) -> Option<Members> {
-        self.leases.holders.first()?;
+        self.members_for(LeaseScope::KeysAndTasks)
+    }
+
+    /// Like [`members_by_lease`](Self::members_by_lease), for leases of at least this scope.
+    #[doc(hidden)]
+    pub fn members_for(&self, scope: LeaseScope) -> Option<Members> {
+        self.leaseholders_for(scope).next()?;
         let mut members = self.roster.members().clone();
-        for holder in self.leaseholders_as_suspects() {
+        for holder in self.leaseholders_as_suspects(scope) {
             members.insert(holder.record.id(), holder);
         }
         Some(members)
@@ -72,12 +149,12 @@ impl Membership {
     /// The digest that the roster's owners would have if each leaseholder were still a suspect.
     #[doc(hidden)]
     pub fn owners_digest_by_lease(&self) -> u128 {
-        let hashes = self.leaseholders_as_suspects().map(|holder| holder.owner_hash());
+        let hashes = self.leaseholders_as_suspects(LeaseScope::KeysAndTasks).map(|holder| holder.owner_hash());
         hashes.fold(self.roster.owners_digest(), u128::wrapping_add)
     }
 
-    fn leaseholders_as_suspects(&self) -> impl Iterator<Item = Member> {
-        let holders = self.leaseholders().filter_map(|id| self.roster.get(id));
+    fn leaseholders_as_suspects(&self, scope: LeaseScope) -> impl Iterator<Item = Member> {
+        let holders = self.leaseholders_for(scope).filter_map(|id| self.roster.get(id));
         holders.map(|holder| Member { state: State::Suspect, ..holder.clone() })
     }
 
@@ -102,14 +179,19 @@ impl Membership {
     pub(super) fn await_lease(&mut self, now: Instant, id: NodeId, suspected: Instant) {
         let ends = suspected + self.leases.length;
         if now < ends {
-            self.leases.holders.insert(id);
+            self.leases.timed.insert(id);
             self.timers.set(Timer::Lease(id), ends);
         }
     }
 
-    /// The lease has ended, or the member is no longer down.
+    /// The member is no longer down.
     pub(super) fn forget_lease(&mut self, id: NodeId) {
-        if self.leases.holders.remove(&id) {
+        self.leases.uncleared.remove(&id);
+        self.end_lease_timer(id);
+    }
+
+    pub(super) fn end_lease_timer(&mut self, id: NodeId) {
+        if self.leases.timed.remove(&id) {
             self.timers.cancel(Timer::Lease(id));
             self.roster.raise_version();
         }

@@ -257,6 +257,7 @@ impl Membership {
 
     pub(super) fn on_reap_due(&mut self, now: Instant, id: NodeId) {
         if let Some(member) = self.roster.reap(now, id, self.config.tombstones_max) {
+            self.forget_lease(id);
             self.prober.forget(id);
             self.observer_reports.forget(id);
             self.events.push_back(Event::Reaped { id, incarnation: member.incarnation });

@@ -24,6 +24,7 @@ use crate::leases::InheritedLease;
 use crate::majority::{self, Majority};
 use crate::peers::{Command, ConnId, DialId, Goodbye, Peers, PeersConfig, PeersEvent, Route, Target};
 use crate::reach::{Reach, ReachEvent, ReachMessage};
+use crate::support::{self, Support};
 use crate::work::Rivals;
 
 mod affiliating;
@@ -31,12 +32,11 @@ mod detectors;
 mod ejecting;
 mod joining;
 mod reaching;
+mod supporting;
 mod voting;
 
 /// Most messages that wait for one dial. Further ones count as unsent, so membership sends their rumours again.
 const WAITING_PER_DIAL_MAX: usize = 16;
-/// Longer messages have lists of voters, and travel on a stream. Membership allows no lower limit for datagrams.
-const DATAGRAM_BYTES_MAX: usize = 512;
 /// How long a link has to count as broken before its connection is closed.
 const SILENT_CLOSED_AFTER: Duration = Duration::from_secs(10);
 /// How often unused connections are looked for, in clusters that are too large for a full mesh.
@@ -66,6 +66,11 @@ pub struct Control {
     reach: Reach,
     ejection: Ejection,
     majority: Majority,
+    support: Support,
+    /// The store that leaves this node's without an answer, and since when.
+    silent_store: Option<(NodeId, Instant)>,
+    /// See [`Support::is_suspended`]. Each change is a new version of the view.
+    is_suspended: bool,
     /// Whether its saved values name no other member.
     has_saved_alone: bool,
     gate: Gate,
@@ -143,6 +148,9 @@ impl Control {
             reach: Reach::new(now),
             ejection: Ejection::default(),
             majority: Majority::new(Instance { node: me.id, life: process_id }, rng.fork(3)),
+            support: Support::new(me.id, rng.fork(4)),
+            silent_store: None,
+            is_suspended: false,
             has_saved_alone: false,
             gate: Gate::default(),
             crash_loop: CrashLoop::default(),
@@ -236,6 +244,8 @@ impl Control {
             message.map(|message| self.on_reach_message(now, peer, message))
         } else if let Some(message) = majority::Message::decode(bytes) {
             message.map(|message| self.on_majority_message(now, peer, message))
+        } else if let Some(message) = support::Message::decode(bytes) {
+            message.map(|message| self.on_support_message(now, peer, message))
         } else if let Some(message) = ejection::Message::decode(bytes) {
             message.map(|message| self.ejection.handle_message(now, &self.membership, peer.id, message))
         } else if let Some(message) = Affiliated::decode(bytes) {
@@ -289,6 +299,7 @@ impl Control {
         }
         self.peers.handle_timeout(now);
         self.majority.handle_timeout(now, &self.membership);
+        self.with_support(|support, context| support.handle_timeout(now, context));
         self.continue_if_last_member(now);
         self.ejection.handle_timeout(now, &self.membership);
         self.replace_silent_connections(now);
@@ -314,6 +325,7 @@ impl Control {
             self.ejection.poll_timeout(),
             self.rivals.until(),
             self.majority_due,
+            self.support.poll_timeout(),
         ];
         timeouts.into_iter().flatten().min()
     }
@@ -393,6 +405,7 @@ impl Control {
         self.follow_affiliation();
         self.send_for_majority(now);
         self.send_for_ejection(now);
+        self.remove_unsupported(now);
         while let Some(event) = self.membership.poll_event() {
             if let Event::Changed { id, before, state, .. } = event {
                 let was_present = before.is_some_and(|(state, _)| state.is_present());
@@ -424,11 +437,14 @@ impl Control {
             self.on_peers_event(now, &event);
             self.events.push_back(ControlEvent::Peers(event));
         }
+        self.follow_leaseholders(now);
         let has_reach_changed = self.check_reach(now);
         let has_new_record = self.update_eligibility(now);
         if has_reach_changed || has_new_record {
             self.process_events(now);
         }
+        self.follow_own_leases(now);
+        self.send_for_support(now);
         self.majority_due = self.majority.poll_timeout(now, &self.membership);
     }
 
@@ -444,6 +460,9 @@ impl Control {
             return;
         }
         self.gate.on_other_changed(member);
+        if was_present && state == State::Down {
+            self.support.note_removal(now, id);
+        }
         if state.is_present() {
             self.plan_dial(now, peer);
         } else if was_present {
@@ -500,7 +519,8 @@ impl Control {
     /// Sends a message that may be lost, because it is repeated.
     fn send_repeated(&mut self, now: Instant, to: NodeId, bytes: Vec<u8>) {
         let Some(peer) = self.membership.roster().present(to).map(|member| member.record.peer()) else { return };
-        let delivery = if bytes.len() <= DATAGRAM_BYTES_MAX { Delivery::Datagram } else { Delivery::Stream };
+        let fits_datagram = bytes.len() <= self.membership.datagram_bytes_max();
+        let delivery = if fits_datagram { Delivery::Datagram } else { Delivery::Stream };
         let target = Target::Peer(peer, peer.address);
         match self.peers.route(now, target) {
             Route::Connected(conn) => {

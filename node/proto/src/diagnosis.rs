@@ -133,6 +133,7 @@ impl Survey {
         found.extend(self.epochs_off());
         found.extend(self.members_without_sync());
         found.extend(self.low_expectation());
+        found.extend(self.slow_failovers());
         found.extend(self.short_memory());
         found.extend(self.stuck_work());
         found.extend(self.refused_commands());

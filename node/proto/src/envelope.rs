@@ -23,3 +23,17 @@ pub(crate) fn body(kind: u8, bytes: &[u8]) -> Option<&[u8]> {
     let (envelope, body) = bytes.split_first_chunk::<ENVELOPE_BYTES>()?;
     envelope.starts_with(&[kind, VERSION]).then_some(body)
 }
+
+/// An instant of the sender's clock, as a field of a message.
+pub(crate) mod nanos {
+    use serde::{Deserialize, Deserializer, Serializer};
+    use swimring_membership::Instant;
+
+    pub(crate) fn serialize<S: Serializer>(at: &Instant, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_u64(at.as_nanos())
+    }
+
+    pub(crate) fn deserialize<'a, D: Deserializer<'a>>(deserializer: D) -> Result<Instant, D::Error> {
+        u64::deserialize(deserializer).map(Instant::from_nanos)
+    }
+}

@@ -8,7 +8,7 @@ use swimring_membership::codec;
 use crate::hello::{Hello, HelloReply};
 use crate::load::ProxiedCounts;
 use crate::reach::ReachMessage;
-use crate::{detours, majority, work};
+use crate::{detours, majority, support, work};
 
 /// If `input` is a `T`, encodes that into `buffer`, and panics unless it is decoded as the same value again.
 pub fn assert_round_trip<'a, T>(input: &'a [u8], buffer: &'a mut Vec<u8>)
@@ -34,6 +34,9 @@ pub fn check_decoders(input: &[u8]) {
         && let Some(Ok(message)) = majority::Message::decode(input)
     {
         assert_eq!(majority::Message::decode(&message.encode()), Some(Ok(message)));
+    }
+    if let Some(Ok(message)) = support::Message::decode(&input[..input.len().min(u16::MAX.into())]) {
+        assert_eq!(support::Message::decode(&message.encode()), Some(Ok(message)));
     }
     let buffer = &mut Vec::new();
     assert_round_trip::<detours::packet::Header>(input, buffer);

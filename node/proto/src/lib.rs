@@ -69,6 +69,8 @@ pub mod response_times;
 #[doc(hidden)]
 pub mod shutdown;
 #[doc(hidden)]
+pub mod support;
+#[doc(hidden)]
 pub mod survey;
 #[cfg(test)]
 mod testing;

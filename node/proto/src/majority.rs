@@ -19,10 +19,12 @@ use self::pace::Pace;
 use self::paxos::{Proposal, Request, Rider, Vote};
 pub use self::precedence::RefusedVoters;
 use self::precedence::{Precedence, Sender};
+pub(crate) use self::seat::Seat;
 use self::silence::Probation;
 use self::voters::{Edition, Voter, Voters};
 use crate::epochs::{Agreement, Lists, Owner, StoreStatus};
 use crate::leases::{MAJORITY as LEASE, RIVALS_END_WITHIN};
+use crate::support::Report;
 
 mod founding;
 #[cfg(test)]
@@ -32,6 +34,7 @@ mod owners;
 mod pace;
 mod paxos;
 mod precedence;
+mod seat;
 mod silence;
 #[cfg(test)]
 mod tests;
@@ -152,6 +155,8 @@ pub struct Majority {
     stored: Remembered,
     is_unstored: bool,
     lease_until: Instant,
+    /// The end of a longer lease from the voters. It keeps the node serving, but is not passed on.
+    supported_until: Instant,
     /// The voters that were absent when this node gained its majority. They may have a lease from the one before, until `rivals_end`.
     rivals: Vec<NodeId>,
     rivals_end: Instant,
@@ -195,6 +200,7 @@ impl Majority {
             stored: Remembered::default(),
             is_unstored: false,
             lease_until: Instant::ORIGIN,
+            supported_until: Instant::ORIGIN,
             rivals: Vec::new(),
             rivals_end: Instant::ORIGIN,
             renew_at: Instant::ORIGIN,
@@ -225,7 +231,7 @@ impl Majority {
     }
 
     /// Takes what the last process has stored.
-    pub fn remember(&mut self, now: Instant, stored: Remembered) {
+    pub(crate) fn remember(&mut self, now: Instant, stored: Remembered) {
         self.polled_at = now;
         self.state = stored.clone();
         self.state.is_newcomer |= stored.voters.is_none();
@@ -238,6 +244,7 @@ impl Majority {
         self.state = Remembered { token: self.rng.next_u64(), is_newcomer: true, ..Remembered::default() };
         self.is_unstored = true;
         self.lease_until = Instant::ORIGIN;
+        self.supported_until = Instant::ORIGIN;
         self.heard.clear();
         self.proposal = None;
         self.outbox.clear();
@@ -269,7 +276,16 @@ impl Majority {
 
     /// Until when this node may serve. `None` without the rule.
     pub fn lease_until(&self) -> Option<Instant> {
-        self.expected.map(|_| self.lease_until)
+        self.expected.map(|_| self.lease_until.max(self.supported_until))
+    }
+
+    pub(crate) fn set_supported_until(&mut self, until: Instant) {
+        self.supported_until = until;
+    }
+
+    /// When the last poll began that a majority has answered.
+    pub fn confirmed_at(&self) -> Instant {
+        self.lease_until - LEASE
     }
 
     /// How many voters there are. 0: none yet.
@@ -339,7 +355,7 @@ impl Majority {
     }
 
     pub(crate) fn poll_timeout(&self, now: Instant, view: &impl Electorate) -> Option<Instant> {
-        let lease_ends = self.has_lease(now).then_some(self.lease_until);
+        let lease_ends = [self.lease_until, self.supported_until].into_iter().filter(|until| now < *until);
         self.expected.map(|_| self.poll_at(now, view)).into_iter().chain(lease_ends).chain(self.probation.until).min()
     }
 
@@ -430,7 +446,7 @@ impl Majority {
 
     /// Handles a message of a member that is alive in the view.
     pub(crate) fn handle_message(&mut self, now: Instant, view: &impl Electorate, from: NodeId, message: Message) {
-        let Message { kind, sent, lease_ms, view: digest, status, members, mut rider, stake } = message;
+        let Message { kind, sent, lease_ms, view: digest, status, members, mut rider, stake, bequest: _ } = message;
         let sender = Sender { node: from, has_lease: lease_ms > 0, stake };
         if let Some((edition, members)) = status.edition.zip(members) {
             self.hear_voters(now, sender, Voters { edition, members }, rider.take().and_then(|rider| rider.lists));
@@ -514,10 +530,15 @@ impl Majority {
 
     fn is_quorum(&self, members: &[Voter], counts: impl Fn(&LastAnswer) -> bool) -> bool {
         let token_of = |node| self.heard.get(&node).filter(|heard| counts(heard)).map(|heard| heard.status.token);
+        self.is_quorum_by(members, token_of)
+    }
+
+    /// `token_of` has the token of each node that counts.
+    fn is_quorum_by(&self, members: &[Voter], token_of: impl Fn(NodeId) -> Option<u64>) -> bool {
         // As in 0.1.3. Under epochs, a voter that has forgotten its votes could help to choose a second list.
         let have_all_answered =
             || self.state.lists.is_none() && members.iter().all(|voter| token_of(voter.node).is_some());
-        voters::is_quorum(members, token_of) || have_all_answered()
+        voters::is_quorum(members, &token_of) || have_all_answered()
     }
 
     fn extend_lease(&mut self, view: &impl Electorate, until: Instant) {
@@ -614,6 +635,7 @@ impl Majority {
             members: None,
             rider: None,
             stake: Some(self.stake(now)),
+            bequest: Report::default(),
         }
     }
 

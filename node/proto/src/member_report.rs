@@ -331,6 +331,9 @@ pub struct MajorityReport {
     /// Its `--expect`. `None`: it runs 0.1.3.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expected: Option<usize>,
+    /// For how many more seconds its failover is slow, because it has had a hiccup.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub slow_failover_s: Option<u64>,
 }
 
 /// What a store under the majority rule can promise.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use swimring_membership::{Event, Instant, Membership, NodeId, State};
+use swimring_membership::{Event, Instant, LeaseScope, Membership, NodeId, State};
 use swimring_ring::{Placement, RingMember};
 
 use crate::control::Control;
@@ -42,8 +42,8 @@ pub struct Publishing {
     owners: Option<Arc<Owners>>,
     /// A digest of the members that ran services and work in the last edition.
     servers: u128,
-    /// Whether the last edition did.
-    awaits_rivals: bool,
+    /// Whether the public ring of the last edition was empty for lack of a lease, or because of rivals.
+    hides_ring: bool,
     transient_owners: TransientOwners,
     retaken: bool,
 }
@@ -58,7 +58,7 @@ impl Publishing {
             agreement: None,
             owners: None,
             servers: 0,
-            awaits_rivals: false,
+            hides_ring: false,
             transient_owners: TransientOwners::new(me),
             retaken: false,
         }
@@ -99,15 +99,16 @@ impl Publishing {
         }
         self.agreement = agreement.cloned();
         let view = View::after(self.owners.as_ref(), membership, self.placement, &self.rings);
-        let view = view.with_rivalry(control.rivalry());
-        let has_same_rivals = std::mem::replace(&mut self.awaits_rivals, view.awaits_rivals()) == view.awaits_rivals();
+        let view = view.with_rivalry(control.rivalry()).with_suspension(control.is_suspended());
+        let hides_ring = view.awaits_rivals() || view.is_suspended();
+        let hides_as_before = std::mem::replace(&mut self.hides_ring, hides_ring) == hides_ring;
         let transient = self.transient_owners.next(Arc::clone(view.owners()));
         retaken |= transient.retaken;
         let same = self.owners.as_ref().is_some_and(|held| held.is_same(view.owners()));
-        let leaseholders = membership.leaseholders().map(NodeId::to_u128);
+        let leaseholders = membership.leaseholders_for(LeaseScope::KeysAndTasks).map(NodeId::to_u128);
         let servers = leaseholders.fold(membership.roster().servers_digest(), u128::wrapping_add);
         let has_same_servers = std::mem::replace(&mut self.servers, servers) == servers;
-        let takes_new_fence = !same || !has_same_servers || !has_same_rivals || retaken || !transient.owners.is_empty();
+        let takes_new_fence = !same || !has_same_servers || !hides_as_before || retaken || !transient.owners.is_empty();
         self.owners = Some(Arc::clone(view.owners()));
         let fence = control.command(now, |membership| membership.hold(takes_new_fence));
         self.published = Some(Published { fence, ..state });

@@ -7,7 +7,8 @@ use swimring_forwarder::wire::Scope;
 use swimring_forwarder::{Ownership, Resolution};
 use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{
-    BaseLease, Founding, Instance, Instant, Member, Members, Membership, NodeId, OfferId, Peer, Phase, State,
+    BaseLease, Founding, Instance, Instant, LeaseScope, Member, Members, Membership, NodeId, OfferId, Peer, Phase,
+    State,
 };
 use swimring_ring::{KeyHash, Placement, Ring, RingMember};
 
@@ -34,6 +35,7 @@ pub struct View {
     stall_limit: Duration,
     base_lease: BaseLease,
     rivalry: Rivalry,
+    is_suspended: bool,
     /// Such a process knows only the members that it happened to meet, and sends them no calls.
     has_given_up_joining: bool,
     founding: Founding,
@@ -42,9 +44,14 @@ pub struct View {
     members: Members,
     /// `None`: the same as `members`.
     members_by_lease: Option<Members>,
+    /// The same for the longer leases of tasks.
+    members_with_tasks: Option<Members>,
+    trusts_voters: bool,
     /// Those among `members_by_lease`.
     owners: Arc<Owners>,
     /// The same, or none while the node awaits rivals.
+    service_owners: Arc<Owners>,
+    /// The same, or none while the node is suspended.
     public_owners: Arc<Owners>,
     /// Those among `members`.
     value_owners: Arc<Owners>,
@@ -80,12 +87,16 @@ impl View {
             stall_limit: membership.stall_limit(),
             base_lease: membership.base_lease(),
             rivalry: Rivalry::None,
+            is_suspended: false,
             has_given_up_joining: membership.has_given_up_joining(),
             founding: membership.founding(),
             fence: membership.fence(),
             agreement: None,
             members: members.clone(),
             members_by_lease,
+            members_with_tasks: membership.members_for(LeaseScope::Tasks),
+            trusts_voters: membership.trusts_voters(),
+            service_owners: Arc::clone(&owners),
             public_owners: Arc::clone(&owners),
             owners,
             value_owners,
@@ -178,8 +189,23 @@ impl View {
         self.rivalry = rivalry;
         if self.awaits_rivals() {
             self.public_owners = Arc::default();
+            self.service_owners = Arc::clone(&self.public_owners);
         }
         self
+    }
+
+    pub(crate) fn with_suspension(mut self, is_suspended: bool) -> Self {
+        self.is_suspended = is_suspended;
+        if is_suspended {
+            self.public_owners = Arc::default();
+        }
+        self
+    }
+
+    /// Whether the node names no owners to the application, because its lease for keys has lapsed. Calls are only held.
+    #[doc(hidden)]
+    pub fn is_suspended(&self) -> bool {
+        self.is_suspended
     }
 
     /// Until when an absent voter may have a lease from an earlier majority.
@@ -220,15 +246,26 @@ impl View {
         self.members.iter().map(|(_, member)| member)
     }
 
-    /// All members, as services and work see them: one that was removed is still a suspect until its lease has ended.
+    /// All members, as services see them: one that was removed is still a suspect until its lease for keys has ended.
     pub(crate) fn members_by_lease(&self) -> impl Iterator<Item = &Member> {
         self.members_by_lease.as_ref().unwrap_or(&self.members).iter().map(|(_, member)| member)
     }
 
-    /// Whether a member that was removed may still serve under its lease.
+    /// All members, as work sees them: one that was removed is still a suspect until its lease for tasks has ended.
+    pub(crate) fn members_with_tasks(&self) -> impl Iterator<Item = &Member> {
+        self.members_with_tasks.as_ref().unwrap_or(&self.members).iter().map(|(_, member)| member)
+    }
+
+    /// Whether a member that was removed may still serve keys or run tasks under its lease.
     #[doc(hidden)]
     pub fn has_leaseholders(&self) -> bool {
-        self.members_by_lease.is_some()
+        self.members_with_tasks.is_some()
+    }
+
+    /// Whether a lease ends only by a verdict of the voters. No other member can then have started a task of this node
+    /// during its term.
+    pub(crate) fn trusts_voters(&self) -> bool {
+        self.trusts_voters
     }
 
     /// The member `id`.
@@ -301,9 +338,16 @@ impl View {
     }
 
     /// The ring of the members that own keys. In majority mode, a member that is down stays on it until its lease has ended.
-    /// A node that has just gained a majority without some voter has an empty ring for up to 4 s, for the same reason.
+    /// A node that has just gained a majority without some voter has an empty ring for about 4 s, for the same reason.
+    /// So has a node whose own lease has lapsed, until it has one again or loses its majority.
     pub fn ring(&self) -> &Arc<Ring> {
         self.public_owners.ring(&self.rings, self.placement)
+    }
+
+    /// The ring that calls follow. Unlike the [public one](Self::ring), it stays while the node is suspended.
+    #[doc(hidden)]
+    pub fn service_ring(&self) -> &Arc<Ring> {
+        self.service_owners.ring(&self.rings, self.placement)
     }
 
     /// The ring that stores follow. It lacks the leaseholders, so only what epochs protect may use it.
@@ -315,7 +359,7 @@ impl View {
     /// The member that runs the calls and streams of `service` for `key`: the key's owner among the members that have
     /// registered the service. `None` while none of them is ready.
     pub fn owner_of(&self, service: &str, key: KeyHash) -> Option<NodeId> {
-        self.routes_by_id(Some(OfferId::of(service))).owner(key)
+        self.routes_by_id(Some(OfferId::of(service))).owner(key).filter(|_| !self.is_suspended)
     }
 
     /// The process that gets a call for `key`, if the ring decides.

@@ -54,6 +54,7 @@ use crate::transport::quic_config::DATAGRAM_BYTES_MAX;
 use crate::transport::relay::Relay;
 use crate::transport::system::{Clock, Socket, System};
 use crate::transport::tls::Tls;
+use crate::voters_leases::{KeyLease, TaskLease};
 
 mod affiliation;
 mod detours;
@@ -115,6 +116,8 @@ pub(crate) struct Gossip {
     pub(crate) inbox: mpsc::Sender<Input>,
     pub(crate) published: Published,
     pub(crate) lease: Arc<LivenessLease>,
+    pub(crate) key_lease: Arc<KeyLease>,
+    pub(crate) task_lease: Arc<TaskLease>,
     pub(crate) losses: Arc<Losses>,
     /// Why this process has lost its name, once it has.
     pub(crate) name_lost: watch::Receiver<Option<NameLost>>,
@@ -183,6 +186,8 @@ pub(crate) fn start(start: GossipStart) -> io::Result<(Gossip, ToDial)> {
         inbox: inbox.clone(),
         published,
         lease: Arc::clone(&lease),
+        key_lease: Arc::default(),
+        task_lease: Arc::default(),
         losses: Arc::clone(&losses),
         name_lost,
         past,
@@ -219,6 +224,8 @@ pub(crate) fn start(start: GossipStart) -> io::Result<(Gossip, ToDial)> {
         behind,
         publish_waiters: Vec::new(),
         lease,
+        key_lease: Arc::clone(&gossip.key_lease),
+        task_lease: Arc::clone(&gossip.task_lease),
         renew_at: Instant::ORIGIN,
         losses,
         seeds: Vec::new(),
@@ -268,6 +275,8 @@ struct Driver {
     /// Notified once the published view contains everything that is known now.
     publish_waiters: Vec<oneshot::Sender<()>>,
     lease: Arc<LivenessLease>,
+    key_lease: Arc<KeyLease>,
+    task_lease: Arc<TaskLease>,
     /// When to renew the lease if nothing else wakes the driver.
     renew_at: Instant,
     losses: Arc<Losses>,
@@ -475,6 +484,8 @@ impl Driver {
         let waiting = std::mem::take(&mut self.publish_waiters);
         let events = std::mem::take(&mut self.unpublished_events);
         let edition = self.publishing.next(self.clock.now(), &mut self.control);
+        // Before the view, which may give this node keys that it must not serve yet.
+        self.key_lease.follow(self.control.permission_for_keys());
         // The stored value is ahead of the current fence, so the next process begins above every fence of this one.
         self.state.store_fence(self.control.membership().fence());
         if edition.is_some() {

@@ -65,6 +65,8 @@ pub mod transport;
 pub mod typed;
 #[cfg(all(unix, feature = "test-kit"))]
 pub mod virtual_time;
+#[cfg(unix)]
+mod voters_leases;
 #[expect(missing_docs, reason = "only the packages of Swimring use it")]
 #[cfg(unix)]
 pub mod work;

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use swimring_membership::{Instant, NodeId};
 use swimring_proto::epochs::StoreStatus;
-use swimring_proto::leases;
 use swimring_proto::majority::Standing;
 
 use crate::lock::Lock;
@@ -24,6 +23,10 @@ pub struct MajorityState {
     lost_at: AtomicU64,
     /// How often that has happened.
     lapses: AtomicU64,
+    /// When a majority was last known to be reachable, in nanoseconds.
+    confirmed_at: AtomicU64,
+    /// For how long the node asks for long leases because of a hiccup.
+    fallback_left: Lock<Duration>,
     standing: Lock<Standing>,
     may_leave: AtomicBool,
     /// The voters that were no members when the node first had a majority.
@@ -82,7 +85,20 @@ impl MajorityState {
 
     /// When a majority was last known to be reachable.
     pub fn confirmed_at(&self) -> Instant {
-        Instant::from_nanos(self.lease_until.load(Ordering::Acquire)) - leases::MAJORITY
+        Instant::from_nanos(self.confirmed_at.load(Ordering::Acquire))
+    }
+
+    pub(super) fn set_confirmed_at(&self, at: Instant) {
+        self.confirmed_at.store(at.as_nanos(), Ordering::Release);
+    }
+
+    pub(crate) fn fallback_left(&self) -> Duration {
+        *self.fallback_left.lock()
+    }
+
+    /// Returns whether the fallback has just begun.
+    pub(super) fn set_fallback_left(&self, left: Duration) -> bool {
+        std::mem::replace(&mut *self.fallback_left.lock(), left).is_zero() && !left.is_zero()
     }
 
     /// How often the node has lost its majority.

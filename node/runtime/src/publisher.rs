@@ -227,7 +227,8 @@ impl Publisher {
 
     fn publish_view(&mut self, new: View, mut retaken: bool) {
         let ring = Arc::clone(new.ring());
-        // No call may wait for this one either. If it differs, it becomes the next `ring`.
+        // No call may wait for these either. If they differ, they become the next `ring`.
+        new.service_ring();
         new.value_ring();
         let last_digest = self.last_digest.replace(ring.digest());
         let is_new_ring = last_digest != Some(ring.digest());

@@ -197,7 +197,7 @@ impl State {
             membership.remember_fence(self.fence());
         });
         if let Some(votes) = self.stored.votes.clone() {
-            control.command_majority(now, |majority| majority.remember(now, votes));
+            control.remember_votes(now, votes);
         }
     }
 

@@ -58,7 +58,7 @@ impl Instances {
             let shuffled = (id.to_u128() as u64).wrapping_mul(2 * self.turn.fetch_add(1, Relaxed) + 1);
             (self.all.get(&id).map_or(0, |instance| instance.running()), shuffled)
         };
-        let route = self.routes.choose(self.view.ring(), affinity, tried, load)?;
+        let route = self.routes.choose(self.view.service_ring(), affinity, tried, load)?;
         Some((route, self.all.get(&route.to)?))
     }
 
@@ -119,7 +119,7 @@ impl Shared {
         let closing = self.closing.clone();
         async move {
             let moved = async {
-                _ = instances.wait_for(|now| !now.routes.keeps(now.view.ring(), affinity, at)).await;
+                _ = instances.wait_for(|now| !now.routes.keeps(now.view.service_ring(), affinity, at)).await;
             };
             closing.run_until_cancelled(moved).await;
         }

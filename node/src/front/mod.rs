@@ -27,7 +27,7 @@
 //! The node that a client reaches speaks HTTP with the instance. The node beside that instance only relays bytes. This module uses
 //! only the public API of the library.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, Weak};
 
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
@@ -87,7 +87,11 @@ pub struct Front {
     application: Option<Arc<Application>>,
     /// Set if the application has sessions.
     recent_sessions: Option<Arc<RecentSessions>>,
+    started: Started,
 }
+
+/// The front door, for the handlers that are registered before it starts.
+type Started = Arc<OnceLock<Weak<Shared>>>;
 
 impl Front {
     /// Registers the front door's services with the node. If `settings` name an application, the node announces it to the other members
@@ -95,20 +99,21 @@ impl Front {
     pub fn attach(mut builder: Builder, settings: FrontSettings) -> (Builder, Self) {
         let settings = settings.bounded();
         let application = settings.app.clone().map(|address| Arc::new(Application::new(address, &settings)));
+        let started = Started::default();
         if let Some(application) = &application {
             builder = builder.tag(application::TAG, application.health().name());
-            builder = tunnel::offer(builder, application);
+            builder = tunnel::offer(builder, application, &started);
         }
         let recent_sessions = settings.has_sessions().then(RecentSessions::new);
         if let Some(recent) = &recent_sessions {
             builder = recent.offer(builder);
         }
-        (builder, Self { settings, application, recent_sessions })
+        (builder, Self { settings, application, recent_sessions, started })
     }
 
     /// Starts to check the application's health and to follow the members, until the node ends.
     pub fn start(self, node: &Swimring) -> Door {
-        let Self { settings, application, recent_sessions } = self;
+        let Self { settings, application, recent_sessions, started } = self;
         let pins = Pins::new(&settings, node.derive_key("swimring front door pins"));
         let shared = Arc::new(Shared {
             instances: watch::Sender::new(Arc::new(Instances::of(node, application.as_ref(), None))),
@@ -128,6 +133,7 @@ impl Front {
             settings,
             application,
         });
+        started.get_or_init(|| Arc::downgrade(&shared));
         if let Some(application) = &shared.application {
             tokio::spawn(Arc::clone(application).watch(node.clone()));
         }

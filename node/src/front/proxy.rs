@@ -244,8 +244,9 @@ impl Search<'_> {
             let instances = shared.instances();
             // A node that is still joining does not know where sessions are, and the members would not know its pins.
             let knows_members = instances.view.has_joined() || shared.sessions.is_none();
-            let may_route = knows_members && shared.node.has_majority() && !instances.view.lacks_majority();
-            let mut patience = if instances.view.awaits_rivals() { BOUND_PATIENCE } else { PATIENCE };
+            let is_held = matches!(self.affinity, Affinity::Key(_)) && !shared.node.has_lease(&instances.view);
+            let may_route = knows_members && shared.node.has_majority() && !instances.view.lacks_majority() && !is_held;
+            let mut patience = if instances.view.awaits_rivals() || is_held { BOUND_PATIENCE } else { PATIENCE };
             if may_route && let Some((route, instance)) = instances.choose(self.affinity, &self.tried) {
                 let may_reuse =
                     instances.is_healthy(route.to) || self.logins.is_some() && instances.keeps_logins(route.to);

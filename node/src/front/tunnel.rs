@@ -2,12 +2,13 @@
 //!
 //! That node first sends one byte, which says whether it has connected to the application.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::BytesMut;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
+use super::Started;
 use super::application::{Application, Unavailable};
 use crate::forwarder::wire::Refusal;
 use crate::proxying::early_answers::ReadToEnd;
@@ -30,6 +31,8 @@ const BUSY: u8 = 2;
 const ACCEPT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long the other node may then take to connect to its application.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// How often a tunnel that is held looks at its node's lease.
+const HELD_CHECK_EVERY: Duration = Duration::from_millis(10);
 /// The buffer for reads from the application adapts between these sizes. An idle WebSocket keeps the smallest.
 const READ_BYTES_MIN: usize = 4 << 10;
 const READ_BYTES_MAX: usize = 64 << 10;
@@ -64,17 +67,30 @@ pub(super) async fn open(
 }
 
 /// Lets the other members connect to the application beside this node.
-pub(super) fn offer(mut builder: Builder, application: &Arc<Application>) -> Builder {
+pub(super) fn offer(mut builder: Builder, application: &Arc<Application>, started: &Started) -> Builder {
     for service in [SERVICE, LASTING_SERVICE] {
         let application = Arc::clone(application);
-        let handler = move |stream| serve(Arc::clone(&application), stream, service == LASTING_SERVICE);
+        let started = Arc::clone(started);
+        let handler =
+            move |stream| serve(Arc::clone(&application), Arc::clone(&started), stream, service == LASTING_SERVICE);
         builder = builder.stream_service_everywhere(service, handler);
     }
     builder
 }
 
+/// Waits while another instance may serve the keys of this one. The other proxy cannot know that.
+async fn await_lease(started: &Started) {
+    let lacks_lease = || {
+        let front = started.get().and_then(Weak::upgrade);
+        front.is_some_and(|front| !front.node.has_lease(&front.node.view()))
+    };
+    while lacks_lease() {
+        Box::pin(tokio::time::sleep(HELD_CHECK_EVERY)).await;
+    }
+}
+
 /// Relays bytes between another node and the application, until that node ends the stream.
-async fn serve(application: Arc<Application>, stream: LongStream, is_lasting: bool) {
+async fn serve(application: Arc<Application>, started: Started, stream: LongStream, is_lasting: bool) {
     let LongStream { key, mut reader, mut writer, .. } = stream;
     let connected = match application.admit(key == HAS_SESSION, is_lasting) {
         Ok(admitted) => application.connect().await.map(|connection| (admitted, connection)),
@@ -93,6 +109,7 @@ async fn serve(application: Arc<Application>, stream: LongStream, is_lasting: bo
     let requests = async {
         let mut app_reads = true;
         while let Some(Ok(bytes)) = reader.read().await {
+            await_lease(&started).await;
             // An application that has stopped reading may still have answered.
             if app_reads {
                 app_reads = to_app.write_all(&bytes).await.is_ok();

@@ -19,6 +19,7 @@ mod fences;
 mod full_stops;
 mod gaps;
 mod incidents;
+mod leases;
 mod lifecycle;
 mod live;
 mod load;

@@ -61,6 +61,7 @@ fn the_small_side_stops_before_the_large_one_takes_over_and_that_calls_no_value_
             assert!(large.iter().all(|node| owners_at(node) == owners), "keys have two owners");
             sleep(SECOND / 50).await;
         }
+        sleep(cut_at + 4 * SECOND - sim.elapsed()).await;
         let refusals = write_all(&small[0], 2).await;
         assert!(refusals.iter().all(|written| written.as_ref().is_err_and(MapError::is_not_executed)), "{refusals:?}");
 
@@ -87,7 +88,8 @@ fn the_small_side_stops_before_the_large_one_takes_over_and_that_calls_no_value_
 #[test]
 fn a_majority_that_restarts_in_a_partition_names_no_owner_before_the_small_side_has_stopped() {
     crate::seeds([0, 1, 2]).run(async |sim| {
-        let nodes = sim.start(3, app_with_echo).await;
+        // A quick lease would end before the restart does.
+        let nodes = sim.start(3, |builder| app_with_echo(builder).tolerate(2 * SECOND)).await;
         sleep(2 * SECOND).await;
         let cut_off = &nodes[2];
         let is_its_key = |key: &String| cut_off.owner(key.as_bytes()) == Ok(cut_off.id());
@@ -121,14 +123,16 @@ fn a_majority_that_restarts_in_a_partition_names_no_owner_before_the_small_side_
 fn calls_and_arcs_of_a_crashed_member_wait_for_its_lease_but_its_values_do_not() {
     for follows_arcs in [false, true] {
         crate::seeds([0]).run(async |sim| {
-            let nodes = sim.start(3, app_with_echo).await;
+            // A quick lease would end when the member is removed.
+            let nodes = sim.start(3, |builder| app_with_echo(builder).tolerate(2 * SECOND)).await;
             assert!(write_all(&nodes[0], 1).await.iter().all(Result::is_ok));
             let _events = follows_arcs.then(|| nodes[0].arc_events());
             sleep(2 * SECOND).await;
             let dead = nodes[2].id();
             let has_calls = || (0..KEYS).any(|key| nodes[0].owner_of("echo", &key.to_le_bytes()) == Some(dead));
             sim.kill(2).await;
-            let (read, ()) = tokio::join!(tokio::time::timeout(4 * SECOND, read_all(&nodes[0])), sleep(4 * SECOND));
+            let lease = SECOND * 7 / 2;
+            let (read, ()) = tokio::join!(tokio::time::timeout(lease, read_all(&nodes[0])), sleep(lease));
             assert_eq!(nodes[0].view().ring_members().len(), 3);
             assert_eq!(read, Ok(vec![Ok(Some(1)); KEYS as usize]));
             assert!(has_calls());

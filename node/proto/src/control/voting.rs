@@ -22,7 +22,7 @@ impl Electorate for Membership {
     }
 
     fn is_leaseholder(&self, node: NodeId) -> bool {
-        self.leaseholders().any(|holder| holder == node)
+        self.lease_scope(node).is_some()
     }
 
     fn has_weight(&self, node: NodeId) -> bool {
@@ -116,10 +116,14 @@ impl Control {
         result
     }
 
-    /// See [`Majority::set_store_status`]. A node that loses packets accuses no other store of silence.
+    /// See [`Majority::set_store_status`]. A node that loses packets accuses no other store of silence, and no node does
+    /// within the tolerance.
     #[doc(hidden)]
     pub fn set_store_status(&mut self, now: Instant, mut store: StoreStatus) {
-        if self.membership.loses_packets() {
+        let before = self.silent_store.filter(|(node, _)| store.silent == Some(*node));
+        self.silent_store = before.or(store.silent.map(|node| (node, now)));
+        let is_tolerated = self.silent_store.is_some_and(|(_, since)| now < since + self.support.tolerance().silence());
+        if is_tolerated || self.membership.loses_packets() {
             store.silent = None;
         }
         self.command_majority(now, |majority| majority.set_store_status(now, store));
@@ -128,7 +132,7 @@ impl Control {
     /// See [`Majority::obey`].
     #[doc(hidden)]
     pub fn obey_majority(&mut self, now: Instant, expected: usize) {
-        self.membership.expect_leases(leases::MAJORITY);
+        self.membership.expect_leases(leases::outlasting(self.support.tolerance().lease()));
         self.command_majority(now, |majority| majority.obey(expected));
     }
 
@@ -158,20 +162,21 @@ impl Control {
         // A suspect gets no new lease, so its last one is over before its work moves.
         let is_alive = self.membership.member(from.id).is_some_and(|member| member.state == State::Alive);
         if is_alive && self.may_share_votes() {
-            self.majority.handle_message(now, &self.membership, from.id, message);
+            self.vote_and_inherit(now, from.id, message);
         }
     }
 
     pub(super) fn send_for_majority(&mut self, now: Instant) {
-        while let Some((node, message)) = self.majority.poll_transmit() {
+        while let Some((node, mut message)) = self.majority.poll_transmit() {
             if self.may_share_votes() {
+                self.add_bequest(now, &mut message);
                 self.send_repeated(now, node, message.encode());
             }
         }
     }
 
     /// The voters that a node remembers may be those of another cluster.
-    fn may_share_votes(&self) -> bool {
+    pub(super) fn may_share_votes(&self) -> bool {
         self.past() != Past::InDoubt
     }
 }

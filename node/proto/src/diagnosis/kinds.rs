@@ -87,6 +87,7 @@ pub(super) const SECOND_CLUSTER: Kind<'static> = Kind("second_cluster");
 pub(super) const SEED_REFUSES: Kind<'static> = Kind("seed_refuses");
 pub(super) const SILENT: Kind<'static> = Kind("silent");
 pub(super) const SLOW_DISK: Kind<'static> = Kind("slow_disk");
+pub(super) const SLOW_FAILOVER: Kind<'static> = Kind("slow_failover");
 pub(super) const SLOW_MEMBER: Kind<'static> = Kind("slow_member");
 pub(super) const STORE_FULL: Kind<'static> = Kind("store_full");
 pub(super) const SYNC_OFF: Kind<'static> = Kind("sync_off");

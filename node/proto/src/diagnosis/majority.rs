@@ -3,7 +3,7 @@
 use swimring_membership::ordered::OrderedSet;
 
 use super::survey::Survey;
-use super::{Problem, Severity, kinds, names, problem};
+use super::{Problem, Severity, duration, kinds, names, problem};
 use crate::eligibility::Reason;
 use crate::majority::{EXPECTED_FOR_SEEDS, RefusedVoters};
 use crate::member_report::{EpochsReport, MajorityReport};
@@ -182,6 +182,17 @@ impl Survey {
         (voters >= EXPECTED_FOR_SEEDS && !low.is_empty()).then(|| {
             problem(Severity::Note, kinds::EXPECT_LOW, low, text, &format!("start all nodes with --expect {voters}"))
         })
+    }
+
+    /// The members that have asked for long leases, so that their next hiccup does not remove them.
+    pub(super) fn slow_failovers(&self) -> Option<Problem> {
+        let slow = self.obeying().filter_map(|(name, report)| Some((name, report.slow_failover_s?)));
+        let (members, seconds): (Vec<&String>, Vec<u64>) = slow.unzip();
+        let left = duration(seconds.into_iter().max()?);
+        let text =
+            format!("failover is slow for {} after a recent pause or partition, for another {left}", names(&members));
+        let advice = "nothing, unless it recurs: then look for a lack of CPU time, or for a poor network";
+        Some(problem(Severity::Note, kinds::SLOW_FAILOVER, &members, text, advice))
     }
 
     /// The members that would continue without a majority, while others would not.

@@ -79,6 +79,7 @@ fn the_epochs_in_a_message_keep_their_bytes() {
         members: None,
         rider: Some(Rider { founding: 20, lists: Some(lists()) }),
         stake: None,
+        bequest: crate::support::Report::default(),
     };
     let of_0_1_3 = [0, 0, 2, 3, 4, 5, 0, 0, 0, 0];
     let of_addendum = [11, 1, 12, 0, 0, 1, 1, 13, 14, 4, 15, 16, 1, 17, 18, 0, 1, 19];

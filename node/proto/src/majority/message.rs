@@ -7,8 +7,9 @@ use swimring_membership::codec::{self, Malformed};
 use super::paxos::{Request, Rider, Vote};
 use super::precedence::Stake;
 use super::voters::{Edition, Voter};
-use crate::envelope;
+use crate::envelope::{self, nanos};
 use crate::epochs::{EpochId, StoreStatus};
+use crate::support::Report;
 
 /// Its kind in the envelope: the number after those of [`ReachMessage`](crate::reach::ReachMessage).
 const MAJORITY: u8 = 67;
@@ -33,6 +34,9 @@ pub(crate) struct Message {
     /// It is appended since 0.1.5.
     #[serde(skip)]
     pub(super) stake: Option<Stake>,
+    /// The promises that the next voters have to keep. They are appended since 0.1.7.
+    #[serde(skip)]
+    pub(crate) bequest: Report,
 }
 
 /// Answers and grants repeat when the message before them was sent. That proves a round trip since then, without any common clock.
@@ -71,7 +75,18 @@ pub(super) struct Addendum {
 }
 
 impl Message {
+    pub(crate) fn has_voters(&self) -> bool {
+        self.members.is_some()
+    }
+
+    pub(crate) fn is_answer(&self) -> bool {
+        matches!(self.kind, Kind::Answer(_))
+    }
+
     pub(crate) fn encode(&self) -> Vec<u8> {
+        if !self.bequest.is_empty() {
+            return envelope::encode(MAJORITY, &(self, &self.status.addendum, &self.rider, self.stake, &self.bequest));
+        }
         if self.stake.is_some() {
             return envelope::encode(MAJORITY, &(self, &self.status.addendum, &self.rider, self.stake));
         }
@@ -91,22 +106,12 @@ impl Message {
         if !appended.is_empty() {
             ((message.status.addendum, message.rider), appended) = codec::decode_long_prefix(appended)?;
             message.stake = codec::decode_appended(&mut appended);
+            if !appended.is_empty() {
+                (message.bequest, _) = codec::decode_long_prefix(appended)?;
+            }
         }
         let mut riders = message.rider.iter().chain(&message.status.addendum.accepted);
         if riders.all(Rider::is_valid) { Ok(message) } else { Err(Malformed::OutOfRange("the lists of owners")) }
-    }
-}
-
-mod nanos {
-    use serde::{Deserialize, Deserializer, Serializer};
-    use swimring_membership::Instant;
-
-    pub(super) fn serialize<S: Serializer>(at: &Instant, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_u64(at.as_nanos())
-    }
-
-    pub(super) fn deserialize<'a, D: Deserializer<'a>>(deserializer: D) -> Result<Instant, D::Error> {
-        u64::deserialize(deserializer).map(Instant::from_nanos)
     }
 }
 
@@ -147,6 +152,7 @@ mod tests {
                 members: Some(members.clone()),
                 rider: None,
                 stake: None,
+                bequest: Report::default(),
             };
             let rest = [8, 9, 10, 5, 1, 6, 7, 1, 1, 1, 2, 1, 1, 2, 1, 3, 4, 1, 1, 3, 4];
             assert_eq!(message.encode(), [&[67, 1, (bytes.len() + rest.len()) as u8, 0], bytes, &rest].concat());

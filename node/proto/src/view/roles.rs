@@ -73,7 +73,7 @@ impl Roles {
 impl Role {
     /// Ranks the servers as a ring of them would. A table for each service would take megabytes.
     pub(super) fn ranking(&self, view: &View) -> &Ranking {
-        self.ranking.get_or_init(|| view.ring().ranking_of(self.servers.iter().cloned()))
+        self.ranking.get_or_init(|| view.service_ring().ranking_of(self.servers.iter().cloned()))
     }
 }
 

@@ -14,10 +14,18 @@ use super::roles::{Role, Roles, listed_id, lists_its_services};
 #[derive(Copy, Clone, Debug)]
 pub struct Routes<'v> {
     view: &'v View,
-    /// Built-in services follow the values.
-    is_built_in: bool,
+    basis: Basis,
     /// `None`: the ring decides.
     role: Option<(OfferId, &'v Role)>,
+}
+
+/// The ring that routes follow.
+#[derive(Copy, Clone, Debug)]
+enum Basis {
+    Public,
+    Services,
+    /// For the built-in services.
+    Values,
 }
 
 impl View {
@@ -25,19 +33,24 @@ impl View {
     #[doc(hidden)]
     #[inline]
     pub fn routes(&self, service: &str) -> Routes<'_> {
-        let is_same_for_all = self.roles().is_empty() && !self.has_leaseholders() && !self.awaits_rivals();
-        if is_same_for_all { self.ring_routes() } else { self.routes_by_id(listed_id(service)) }
+        let is_same_for_all = self.roles().is_empty() && self.members_by_lease.is_none() && !self.awaits_rivals();
+        if is_same_for_all {
+            Routes { view: self, basis: Basis::Services, role: None }
+        } else {
+            self.routes_by_id(listed_id(service))
+        }
     }
 
     /// The routes of the service with this [`listed_id`].
     #[doc(hidden)]
     pub fn routes_by_id(&self, service: Option<OfferId>) -> Routes<'_> {
         let role = service.and_then(|service| Some((service, self.roles().get(service)?)));
-        Routes { view: self, is_built_in: service.is_none(), role }
+        let basis = if service.is_some() { Basis::Services } else { Basis::Values };
+        Routes { view: self, basis, role }
     }
 
     pub(super) fn ring_routes(&self) -> Routes<'_> {
-        Routes { view: self, is_built_in: false, role: None }
+        Routes { view: self, basis: Basis::Public, role: None }
     }
 
     #[inline]
@@ -49,7 +62,11 @@ impl View {
 impl Routes<'_> {
     #[inline]
     fn ring(&self) -> &Ring {
-        if self.is_built_in { self.view.value_ring() } else { self.view.ring() }
+        match self.basis {
+            Basis::Public => self.view.ring(),
+            Basis::Services => self.view.service_ring(),
+            Basis::Values => self.view.value_ring(),
+        }
     }
 
     /// Whether the ring alone decides.

@@ -326,7 +326,7 @@ impl<L: Posted> KeyTasks<L> {
     /// Answers a member that wants to start tasks. `None`: not yet.
     pub fn handle_question(&mut self, question: &Question) -> Option<Answer> {
         // With equal plans, two winners that have not heard of each other cannot both get this member's consent.
-        if question.plan != self.plan.digest || !self.takeover.may_answer() {
+        if question.plan != self.plan.digest || !self.takeover.may_answer() || self.takeover.awaits_verdict() {
             return None;
         }
         let mut runs = Vec::new();

@@ -41,7 +41,7 @@ impl Listing {
 impl Plan {
     /// The plan of the view, unless it is this one.
     pub(super) fn next(&self, view: &View, work: OfferId) -> Option<Self> {
-        let listings: Vec<Listing> = view.members_by_lease().filter_map(|member| Listing::of(member, work)).collect();
+        let listings: Vec<Listing> = view.members_with_tasks().filter_map(|member| Listing::of(member, work)).collect();
         let digest = digest(&listings);
         if digest == self.digest {
             return None;
@@ -70,7 +70,7 @@ fn deal(work: OfferId, listings: &[Listing]) -> Vec<NodeId> {
 
 /// The owner of each shard of a work, by its number. Empty while no member takes shards.
 pub fn owners_of_shards(view: &View, work: OfferId) -> Vec<NodeId> {
-    deal(work, &Vec::from_iter(view.members_by_lease().filter_map(|member| Listing::of(member, work))))
+    deal(work, &Vec::from_iter(view.members_with_tasks().filter_map(|member| Listing::of(member, work))))
 }
 
 /// The shard of a key. Databases outlast clusters, so it depends on no secret or setting.

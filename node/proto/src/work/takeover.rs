@@ -13,7 +13,7 @@ pub(crate) use self::rivals::{Rivalry, Rivals};
 pub(super) use self::tenure::Interruption;
 pub use self::tenure::Liveness;
 use self::tenure::Tenure;
-use crate::leases::RIVALS_END_WITHIN;
+use crate::leases::{RIVALS_END_WITHIN, SPREADS_WITHIN};
 use crate::member_report::TakeoverReport;
 use crate::view::View;
 
@@ -25,8 +25,6 @@ mod tests;
 
 /// How long nodes that begin at the same time may take to hear of each other.
 const MEET_WITHIN: Duration = Duration::from_secs(2);
-/// How long an offer or a refutation may take to reach the members that answer this node's polls.
-const SPREADS_WITHIN: Duration = Duration::from_millis(300);
 /// No view announces a renewed lease.
 const MAJORITY_CHECK_EVERY: Duration = Duration::from_millis(100);
 
@@ -85,6 +83,8 @@ pub(super) struct Takeover {
     waits: OrderedMap<Wait, Instant>,
     /// The other members that may run such tasks. Sorted.
     peers: Vec<NodeId>,
+    /// Whether one of them is down, and a verdict that clears it may be on its way.
+    awaits_verdict: bool,
     tenure: Tenure,
     /// `None` if the tasks end with their node.
     orphans: Option<Orphans>,
@@ -116,6 +116,11 @@ impl Takeover {
         !self.waits.contains_key(&Wait::NewOffer)
     }
 
+    /// Whether the node has to withhold its consent. The member that asks may be the one that a late verdict will clear.
+    pub(super) fn awaits_verdict(&self) -> bool {
+        self.awaits_verdict
+    }
+
     /// The node's record now lists the work.
     pub(super) fn note_offer(&mut self, now: Instant, view: &View, witnesses: Witnesses) {
         if witnesses == Witnesses::None {
@@ -143,6 +148,8 @@ impl Takeover {
         mut liveness: Liveness,
     ) -> Option<Interruption> {
         let meets_more = peers.iter().any(|peer| self.peers.binary_search(peer).is_err());
+        let is_down = |peer: &NodeId| view.member(*peer).is_some_and(|member| member.state == State::Down);
+        self.awaits_verdict = view.trusts_voters() && peers.iter().any(is_down);
         let earlier = std::mem::replace(&mut self.peers, peers.to_vec());
         let lost = earlier.into_iter().filter(|peer| peers.binary_search(peer).is_err());
         if let Some(doubt) = lost.filter_map(|peer| doubt_after(view, peer)).max() {
@@ -161,7 +168,8 @@ impl Takeover {
             liveness.term = None;
         }
         self.advance(now);
-        self.tenure.follow(now, liveness, meets_more)
+        let interruption = self.tenure.follow(now, liveness, meets_more);
+        interruption.filter(|interruption| *interruption == Interruption::Abort || !view.trusts_voters())
     }
 
     fn wait(&mut self, reason: Wait, until: Instant) {
@@ -192,9 +200,10 @@ impl Takeover {
     }
 }
 
-/// For how long after the loss of this peer a majority proves nothing. `None` if it has withdrawn its offer, and in the default mode.
+/// For how long after the loss of this peer a majority proves nothing. `None` if it has withdrawn its offer, if
+/// a verdict has cleared it, and in the default mode.
 fn doubt_after(view: &View, peer: NodeId) -> Option<Duration> {
-    view.agreement()?;
+    view.agreement().filter(|_| !view.trusts_voters())?;
     let peer = view.member(peer)?;
     let may_have_restarted = peer.is_in_service() && peer.record.phase() == Phase::Joining;
     if may_have_restarted {

@@ -322,7 +322,7 @@ impl Worker {
     /// Answers a member that has won shards.
     pub fn handle_question(&mut self, question: &Question) -> Answer {
         // With equal plans, two winners that have not heard of each other cannot both get this member's consent.
-        if question.plan != self.plan.digest || self.runs_another_count() {
+        if question.plan != self.plan.digest || self.runs_another_count() || self.takeover.awaits_verdict() {
             return Answer::NotYet;
         }
         if question.fence <= self.fence_of_earlier_plans {

@@ -168,9 +168,13 @@ impl<'a> Driver<'a> {
         let Some(entry) = calls.services.find(&payload.service, scope) else {
             return self.call.not_run(&mut self.state(), Refusal::NoService);
         };
+        let ready = async {
+            calls.while_held(self.service, hash, scope).await;
+            service::ready(entry).await
+        };
         let service = tokio::select! {
             biased;
-            service = service::ready(entry) => Some(service),
+            service = ready => Some(service),
             () = calls.clock.wait_until(deadline) => None,
         };
         // Checked right before the handler begins, because a layer of the service may have made the call wait.
@@ -178,7 +182,8 @@ impl<'a> Driver<'a> {
         let view = calls.view();
         let routes = view.routes_by_id(self.service);
         let owned = if sabotage::calls_are_misrouted() { Ownership::Mine } else { routes.ownership(hash, scope) };
-        let refusal = self.call.refusal_here(now, calls.is_confirmed(&view, now), &owned);
+        let is_held = owned == Ownership::Mine && calls.holds(&view, now, scope, || self.service);
+        let refusal = self.call.refusal_here(now, calls.is_confirmed(&view, now) && !is_held, &owned);
         let service = match (refusal, service) {
             (None, Some(Ok(service))) => service,
             (None, Some(Err(error))) => return self.note_result(Err(error)),

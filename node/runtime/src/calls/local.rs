@@ -9,7 +9,7 @@ use bytes::Bytes;
 use swimring_forwarder::{Outcome, Resolution, Unknown};
 use swimring_membership::Instant;
 use swimring_proto::link::Payload;
-use swimring_proto::view::View;
+use swimring_proto::view::{View, listed_id};
 use swimring_ring::KeyHash;
 
 use super::in_flight::InFlight;
@@ -170,7 +170,8 @@ impl Calls {
         let view = cache.view.load();
         let found = view.routes(&options.payload.service).resolve(hash);
         let may_begin = found == Resolution::Here && options.duplex.is_none() && !options.timeout.is_zero();
-        if !may_begin || !self.is_confirmed(view, now) {
+        let is_held = || self.holds(view, now, options.payload.scope, || listed_id(&options.payload.service));
+        if !may_begin || !self.is_confirmed(view, now) || is_held() {
             return LocalStart::NotStarted(Some(found), self.counts.begin());
         }
         let Some(entry) = self.services.find(&options.payload.service, options.payload.scope) else {

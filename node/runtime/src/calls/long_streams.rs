@@ -274,7 +274,8 @@ impl Calls {
         let streams = &self.long_streams;
         let view = self.view();
         let is_owner = view.routes(header.service).ownership(self.hash(header.key.0), header.scope) == Ownership::Mine;
-        if !is_owner || !self.is_confirmed_now(&view) || streams.leaving.is_cancelled() {
+        let is_held = self.holds(&view, self.clock.now(), header.scope, || listed_id(header.service));
+        if !is_owner || is_held || !self.is_confirmed_now(&view) || streams.leaving.is_cancelled() {
             return Err(NOT_OWNER);
         }
         let service = streams.services.get(header.service);

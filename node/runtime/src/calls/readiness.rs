@@ -4,6 +4,7 @@ use swimring_forwarder::wire::Refusal;
 use swimring_forwarder::{NotExecuted, Outcome, Why};
 use swimring_membership::Phase;
 use swimring_proto::eligibility::Reason;
+use swimring_proto::view::View;
 
 use super::{CallResponse, Calls};
 
@@ -12,11 +13,23 @@ impl Calls {
         self.majority.as_ref().is_none_or(|majority| majority.has_lease(self.clock.now()))
     }
 
-    /// Whether the published view gives this node keys, and its lease lets it serve them.
+    /// Whether the published view gives this node keys, and its leases let it serve them.
     pub(crate) fn is_serving(&self) -> bool {
         let view = self.view();
+        // A node that awaits rivals serves values, and names no owner for other keys.
+        self.owns_keys(&view) && (self.has_key_lease(&view) || view.awaits_rivals())
+    }
+
+    /// Whether this node lacks only the support of the voters to serve.
+    #[doc(hidden)]
+    pub fn holds_requests(&self) -> bool {
+        let view = self.view();
+        self.owns_keys(&view) && !self.has_key_lease(&view)
+    }
+
+    fn owns_keys(&self, view: &View) -> bool {
         let own = view.member(view.me().node).expect("a node lists itself");
-        self.is_confirmed_now(&view) && own.record.phase() == Phase::Ready && own.state.is_present()
+        self.is_confirmed_now(view) && own.record.phase() == Phase::Ready && own.state.is_present()
     }
 
     /// The reason that the gossip thread has published. The view may lag behind that thread, and a paused thread publishes nothing.

@@ -2,9 +2,12 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use arc_swap::{ArcSwap, Guard};
-use swimring_membership::Instant;
+use swimring_forwarder::Ownership;
+use swimring_forwarder::wire::Scope;
+use swimring_membership::{Instant, OfferId};
 use swimring_proto::peers::ConnId;
 use swimring_proto::view::View;
 use swimring_ring::{KeyHash, KeyHasher};
@@ -14,6 +17,10 @@ use super::peer_link::PeerLink;
 use crate::gossip::Gossip;
 use crate::liveness_lease::LivenessLease;
 use crate::publisher::Behind;
+use crate::voters_leases::{KeyLease, TaskLease};
+
+/// How often a request that is held looks at the lease for keys.
+const HELD_CHECK_EVERY: Duration = Duration::from_millis(10);
 
 /// The data plane's read access to what the control plane publishes.
 pub(crate) struct Routing {
@@ -21,6 +28,8 @@ pub(crate) struct Routing {
     view: Arc<ArcSwap<View>>,
     behind: Behind,
     lease: Arc<LivenessLease>,
+    key_lease: Arc<KeyLease>,
+    task_lease: Arc<TaskLease>,
 }
 
 impl Routing {
@@ -30,6 +39,8 @@ impl Routing {
             view: Arc::clone(&gossip.published.view),
             behind: Arc::clone(&gossip.published.behind),
             lease: Arc::clone(&gossip.lease),
+            key_lease: Arc::clone(&gossip.key_lease),
+            task_lease: Arc::clone(&gossip.task_lease),
         }
     }
 
@@ -81,13 +92,50 @@ impl Calls {
         !lease.is_valid(self.clock.now()) || lease.regained_at().is_some_and(|regained| regained > time)
     }
 
-    /// See [`LivenessLease::term`].
-    pub(crate) fn lease_term(&self) -> Option<u64> {
-        self.lease_term_at(self.clock.now())
+    /// Whether the voters let this node serve and route the keys of services by this view.
+    #[doc(hidden)]
+    pub fn has_key_lease(&self, view: &View) -> bool {
+        self.majority.is_none() || self.routing.key_lease.is_valid(view, self.clock.now())
     }
 
-    pub(crate) fn lease_term_at(&self, now: Instant) -> Option<u64> {
-        self.routing.lease.term(now)
+    /// Whether a call has to wait for the lease for keys. Built-in services have no id, and need none.
+    #[inline]
+    pub(super) fn holds(
+        &self,
+        view: &View,
+        now: Instant,
+        scope: Scope,
+        service: impl FnOnce() -> Option<OfferId>,
+    ) -> bool {
+        self.majority.is_some()
+            && !self.routing.key_lease.is_valid(view, now)
+            && scope != Scope::Members
+            && service().is_some()
+    }
+
+    /// Waits while this node [holds](Self::holds) a call that it would have to run.
+    pub(super) async fn while_held(&self, service: Option<OfferId>, hash: KeyHash, scope: Scope) {
+        let is_held = || {
+            let view = self.routing.peek();
+            self.holds(&view, self.clock.now(), scope, || service)
+                && view.routes_by_id(service).ownership(hash, scope) == Ownership::Mine
+        };
+        while self.majority.is_some() && is_held() {
+            Box::pin(self.clock.wait_until(self.clock.now() + HELD_CHECK_EVERY)).await;
+        }
+    }
+
+    /// The term of the lease for tasks. See [`LivenessLease::term`].
+    pub(crate) fn lease_term(&self) -> Option<u64> {
+        self.routing.task_lease.terms.term(self.clock.now())
+    }
+
+    /// The same, unless the published view is too old to start tasks by.
+    pub(crate) fn term_for_new_tasks(&self, now: Instant) -> Option<u64> {
+        let lease = &self.routing.task_lease;
+        let term = lease.terms.term(now)?;
+        let view = self.routing.peek();
+        (view.is_confirmed() && lease.covers(&view)).then_some(term)
     }
 
     /// See [`Routing::peek`].
@@ -95,9 +143,9 @@ impl Calls {
         self.routing.peek()
     }
 
-    /// Until when no other member takes over this node's keys and shards, even if this process is paused or cut off now.
+    /// Until when no other member takes over this node's tasks, even if this process is paused or cut off now.
     pub fn lease_until(&self) -> Instant {
-        self.routing.lease.until()
+        self.routing.task_lease.terms.until()
     }
 
     /// Makes all later fences of the cluster higher than this one.

@@ -207,7 +207,8 @@ fn admit(
     // A caller may send a deadline that is too far away.
     let deadline = latest.min(now + CALL_TIMEOUT_MAX + CLOCK_TOLERANCE);
     let reader = reader.filter(|reader| reader.has_time_left() && !calls.is_leaving());
-    let in_place = entry.begins_in_place(now) && !sabotage::calls_run_twice();
+    let is_held = calls.holds(&view, now, scope, || service);
+    let in_place = entry.begins_in_place(now) && !is_held && !sabotage::calls_run_twice();
     let ticket = Ticket { permit, span, entry: Arc::clone(entry), fence: view.fence(), deadline };
     let (Ticket { permit, span, entry, .. }, parts, body) = match (body, reader) {
         (Body::Received(body), Some(reader)) if in_place => {
@@ -269,10 +270,12 @@ async fn run(call: Admitted, body: Body) {
     if !is_counted {
         calls.count_served(&entry, ServedCall { scope: parts.scope, key: &parts.key, body: &body });
     }
+    calls.while_held(service_id, parts.hash, parts.scope).await;
     let service = service::ready(&entry).await;
     let now = calls.clock.now();
     let Lookup { view, ownership, .. } = Lookup::now(&calls, service_id, parts.hash, parts.scope);
-    let confirmed = calls.is_confirmed_for(&link, on, &view, now);
+    let is_held = ownership == Ownership::Mine && calls.holds(&view, now, parts.scope, || service_id);
+    let confirmed = calls.is_confirmed_for(&link, on, &view, now) && !is_held;
     let reads_replies = !link.lock().is_over_soft_limit();
     let begins =
         inbound_call::begin(&mut calls.inbound.admission(), (now, latest), confirmed, ownership, reads_replies);

@@ -51,6 +51,7 @@ impl Driver {
         self.publish_reason(now);
         let length = self.control.liveness_lease(now, self.pause_max());
         self.lease.renew(now, length);
+        self.task_lease.renew(now, length, self.control.permission_for_tasks());
         self.renew_at = now + renew_after(length);
     }
 

@@ -36,6 +36,15 @@ impl Driver {
                 "another member got no answer from this node's store: this node gives up its keys for a while"
             );
         }
+        if state.set_fallback_left(self.control.fallback_left(now)) {
+            log_event!(
+                self.log,
+                INFO,
+                event = "slow_failover",
+                "this node's lease has run short: it asks for long ones for ten minutes, so its failover takes longer"
+            );
+        }
+        state.set_confirmed_at(majority.confirmed_at());
         match state.update(now, lease_until, standing, self.control.may_leave(now)) {
             Some(Change::Gained) => {
                 log_event!(self.log, INFO, event = "majority", voters, "this node has a majority");

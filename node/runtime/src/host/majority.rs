@@ -35,6 +35,7 @@ impl Host {
             lacks_vote: !standing.has_vote,
             is_on_probation: standing.is_on_probation,
             expected: Some(majority.expected),
+            slow_failover_s: Some(majority.fallback_left().as_secs()).filter(|seconds| *seconds > 0),
         })
     }
 

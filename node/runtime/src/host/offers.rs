@@ -47,9 +47,7 @@ impl Host {
 
     /// Whether tasks may run here. Read the view after this.
     pub(crate) fn liveness(&self, now: Instant) -> Liveness {
-        let calls = self.calls();
-        let term = calls.lease_term_at(now);
-        Liveness { term: term.filter(|_| calls.peek_view().is_confirmed()), removals: self.removals() }
+        Liveness { term: self.calls().term_for_new_tasks(now), removals: self.removals() }
     }
 
     /// How often this node has learnt that other members had removed it.

@@ -13,6 +13,7 @@ use swimring_proto::affiliation::{self, ClusterId, Files};
 use swimring_proto::control::Control;
 use swimring_proto::epochs::FoundValues;
 use swimring_proto::hello::Class;
+use swimring_proto::leases::Tolerance;
 use swimring_proto::peers::{Peers, PeersConfig};
 use swimring_proto::work::fence_at;
 use swimring_ring::{ARCS_LOG2_MAX, ARCS_LOG2_MIN, Hashing, KeyHasher, Placement};
@@ -68,6 +69,7 @@ pub struct HostSettings {
     pub services_only: bool,
     pub tags: Vec<(String, String)>,
     pub membership: Settings,
+    pub tolerance: Tolerance,
     pub idle: IdleTimeouts,
     pub placement: Placement,
     pub hashing: Hashing,
@@ -137,6 +139,7 @@ impl HostSettings {
             services_only: false,
             tags: Vec::new(),
             membership: Settings::preset(Preset::Lan),
+            tolerance: Tolerance::default(),
             idle: IdleTimeouts::default(),
             placement: Placement::default(),
             hashing: Hashing::default(),
@@ -164,7 +167,7 @@ impl HostSettings {
         metrics::describe();
         let arrival = self.arrive().await?;
         let identity = self.load_identity()?;
-        let config = Config::new(self.membership.clone())?;
+        let config = Config::new(self.tolerance.apply_to(self.membership.clone()))?;
         if !(ARCS_LOG2_MIN..=ARCS_LOG2_MAX).contains(&self.placement.arcs_log2) {
             return Err(StartError::Arcs(self.placement.arcs_log2));
         }
@@ -436,6 +439,7 @@ impl Prepared {
         let seed = system.seed();
         let start = Start { cluster, profile, boot: state.boot(), process_id, seed };
         let mut control = Control::new(clock.now(), config, PeersConfig::default(), start, fingerprint)?;
+        control.tolerate(settings.tolerance);
         control.command(clock.now(), |membership| membership.update_offers(clock.now(), |own| *own = offers));
         if let Some(formats) = settings.released_formats {
             control.command(clock.now(), |membership| membership.limit_formats(clock.now(), formats));

@@ -2,8 +2,10 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
+use std::time::Duration;
 
 use swimring_membership::Settings;
+use swimring_proto::leases::Tolerance;
 
 use super::given::Given;
 use super::table::NodeOptions;
@@ -87,6 +89,7 @@ impl NodeOptions {
             fence_above: self.fence_above.unwrap_or_default(),
             tags: self.tags(),
             membership: Settings::preset(self.preset),
+            tolerance: self.tolerate.map(Duration::from_secs).map(Tolerance::of).unwrap_or_default(),
             ..HostSettings::new(identity)
         };
         if let Some(path) = self.seed_file.clone() {

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::sync::LazyLock;
 
 use swimring_membership::{Name, Preset};
+use swimring_proto::leases::Tolerance;
 
 use super::given::{Given, InvalidValue, Setting};
 use super::numbers::{seconds, size, whole};
@@ -117,6 +118,9 @@ table! {
     /// Timing of failure detection: `lan` for one data centre, `wan` for several regions, `local` for one machine
     preset: Preset = choice(&[Preset::Lan, Preset::Wan, Preset::Local])
         { value: "PRESET", default: "lan", choices: ["lan", "wan", "local"], scope: AllNodes }
+    /// Seconds for which a member may be paused or cut off without losing its keys or tasks, from 2 to 60. Each failover
+    /// takes longer accordingly. Set it on all nodes. By default, the preset decides, and majority mode tolerates 0.5 s
+    tolerate: Option<u64> = optional(seconds(Tolerance::SECONDS)) { value: "SECONDS", scope: AllNodes }
 
     ["Placement"]
     /// Failure domain, such as an availability zone; a key's owner and its replicas are in different zones where

@@ -61,7 +61,7 @@ impl Plan {
     pub(super) fn of(view: &View, service: OfferId) -> Self {
         let listings = Vec::from_iter(view.members_by_lease().filter_map(|member| Listing::of(member, service)));
         let me = view.me().node;
-        let with_tasks = view.members_by_lease().filter(|member| may_have_tasks(member, service));
+        let with_tasks = view.members_with_tasks().filter(|member| may_have_tasks(member, service));
         Self {
             digest: digest(&listings),
             peers: with_tasks.map(|member| member.record.id()).filter(|id| *id != me).collect(),

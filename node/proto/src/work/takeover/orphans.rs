@@ -37,8 +37,17 @@ impl Orphans {
         }
         let lifetime = std::mem::replace(&mut self.lifetime, Self::lifetime(view));
         let crashed = former.into_iter().filter(|(process, _)| has_crashed(view, *process));
-        crashed.map(|(_, suspected_at)| suspected_at.unwrap_or(now) + lifetime).max()
+        let killed_at = |(process, suspected_at): (Instance, Option<Instant>)| {
+            if is_cleared(view, process) { now + KILLED_WITHIN } else { suspected_at.unwrap_or(now) + lifetime }
+        };
+        crashed.map(killed_at).max()
     }
+}
+
+/// Whether a verdict has ended the lease of a process that is no peer any more.
+fn is_cleared(view: &View, process: Instance) -> bool {
+    let member = view.member(process.node).filter(|member| member.record.instance() == process);
+    view.trusts_voters() && member.is_some_and(|member| member.state == State::Down)
 }
 
 fn has_crashed(view: &View, process: Instance) -> bool {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Member, NodeId, Phase, State};
 use swimring_proto::diagnosis::Severity;
+use swimring_proto::eligibility::Reason;
 use swimring_redis::commands::tag;
 use swimring_ring::{KeyHash, Ring};
 use swimring_runtime::spawning::spawn;
@@ -106,11 +107,16 @@ impl Stage {
         let standing = node.host.calls().majority.as_ref().map(|majority| majority.standing()).unwrap_or_default();
         let was_nearly_full = self.sim.shared().lock().stage.full_stores.remove(&number);
         let suspects = view.members().filter(|member| member.is_in_service() && member.state == State::Suspect);
+        // Holding requests excuses no failure, so the node still counts as ready.
+        let holds_requests = node.host.calls().holds_requests();
+        let reason = node.host.calls().why_not_ready();
+        let reason = reason.filter(|reason| !holds_requests || *reason != Reason::Unconfirmed);
         NodeState {
             process,
             links,
-            is_ready: node.is_ready(),
-            reason: node.host.calls().why_not_ready().map(|reason| reason.code().into()),
+            is_ready: node.is_ready() || holds_requests,
+            reason: reason.map(|reason| reason.code().into()),
+            holds_requests,
             is_cordoned: view.member(node.id()).is_some_and(|own| own.record.phase() == Phase::Draining),
             is_ejected: view.member(node.id()).is_some_and(|own| own.record.is_ejected()),
             is_bystander: is_refused(&node)
