@@ -131,16 +131,17 @@ impl Inquiry<'_> {
             Property::OneOwner if self.has_partition_beside_member_without_rule() => {
                 Some(KnownFault::MemberWithoutTheRuleMakesTwoOwners)
             }
-            Property::OneOwner if self.has_partition_moved() => Some(KnownFault::MovingPartitionMakesTwoOwners),
-            Property::OneOwner if self.has_paused_in_its_start() => Some(KnownFault::PauseInAHandoverMakesTwoOwners),
-            Property::OneOwner if self.has_started_before_cut() => Some(KnownFault::StartBeforeACutMakesTwoOwners),
-            Property::RunsOnce if self.has_partition_moved() && !self.run.settings.drift_in(LEASE).is_zero() => {
-                Some(KnownFault::MovingPartitionOverlapsAShard)
-            }
+            Property::OneOwner if self.have_timers_failed() => Some(KnownFault::OlderReleaseMakesTwoOwners),
             Property::Serves if self.has_holder_awaited_seeds() => Some(KnownFault::HolderStartsBesideSilentSeeds),
             Property::Serves if self.has_gap_awaited_holder() => Some(KnownFault::ReturningHolderDelaysKeysInAGap),
             _ => None,
         }
+    }
+
+    /// Whether timers may have ended the leases, in a situation in which the views differ on when they do.
+    fn have_timers_failed(&self) -> bool {
+        self.run.settings.has_older_release
+            && (self.has_partition_moved() || self.has_paused_in_its_start() || self.has_started_before_cut())
     }
 
     /// Whether a partition has begun within the last lease, while a member knows nothing of leases.

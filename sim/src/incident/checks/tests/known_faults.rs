@@ -1,23 +1,27 @@
 //! A known fault explains a violation only under the circumstances of its cause. `disks` has those of late volumes.
 
 use super::*;
-use crate::incident::history::{NodeState, Process, Task};
+use crate::incident::history::{NodeState, Process};
+
+const OLDER: &str = "nodes 3 release=0.1.6 ; options --expect 3 --majority";
 
 #[test]
-fn two_owners_are_known_only_after_a_partition_has_moved() {
+fn two_owners_are_known_only_beside_an_older_release_and_after_a_partition_has_moved() {
     let take_turns = |story: Story| story.serve_alone(&[N2, N3]).serve(&[N1, N2].repeat(6));
-    let cut = || Story::of(MAJORITY).at(10).cut(&[N1]);
-    take_turns(cut().at(12).settle().cut(&[N2])).assert_shows(KnownFault::MovingPartitionMakesTwoOwners);
-    take_turns(cut()).assert_is_new(Property::OneOwner);
+    let cut = |plan| Story::of(plan).at(10).cut(&[N1]);
+    let moved = |plan| cut(plan).at(12).settle().cut(&[N2]);
+    take_turns(moved(OLDER)).assert_shows(KnownFault::OlderReleaseMakesTwoOwners);
+    take_turns(moved(MAJORITY)).assert_is_new(Property::OneOwner);
+    take_turns(cut(OLDER)).assert_is_new(Property::OneOwner);
 }
 
 #[test]
 fn two_owners_in_one_partition_are_known_only_if_a_node_has_started_just_before_it() {
     let cut_at = |second| {
-        let restarted = Story::of(MAJORITY).at(5).crash(&[N3]).at(9).start(&[N3]).settle();
+        let restarted = Story::of(OLDER).at(5).crash(&[N3]).at(9).start(&[N3]).settle();
         restarted.at(second).cut(&[N1]).serve_alone(&[N2, N3]).serve(&[N1, N2].repeat(6))
     };
-    cut_at(10).assert_shows(KnownFault::StartBeforeACutMakesTwoOwners);
+    cut_at(10).assert_shows(KnownFault::OlderReleaseMakesTwoOwners);
     cut_at(30).assert_is_new(Property::OneOwner);
 }
 
@@ -34,10 +38,10 @@ fn two_owners_are_known_beside_a_member_without_the_rule_only_when_a_partition_b
 #[test]
 fn two_owners_are_known_beside_a_pause_only_if_that_node_has_just_started() {
     let pause_at = |second| {
-        let restarted = Story::of(MAJORITY).at(5).crash(&[N2]).at(9).start(&[N2]).settle();
+        let restarted = Story::of(OLDER).at(5).crash(&[N2]).at(9).start(&[N2]).settle();
         restarted.at(second).change(&[N2], |node| node.process = Process::Paused).serve(&[N1, N2].repeat(6))
     };
-    pause_at(10).assert_shows(KnownFault::PauseInAHandoverMakesTwoOwners);
+    pause_at(10).assert_shows(KnownFault::OlderReleaseMakesTwoOwners);
     pause_at(30).assert_is_new(Property::OneOwner);
 }
 
@@ -49,18 +53,6 @@ fn a_timeout_beside_a_returning_member_is_known_only_in_a_gap() {
     };
     wait(true).assert_shows(KnownFault::ReturningHolderDelaysKeysInAGap);
     wait(false).assert_is_new(Property::Serves);
-}
-
-#[test]
-fn a_shard_that_runs_twice_is_known_only_if_a_clock_drifts_while_a_partition_moves() {
-    let shard = || Task::Shard { work: "queue".into(), number: 0 };
-    let run_twice = |story: Story| story.begin(N1, shard()).begin(N2, shard());
-    let cut = |plan: &str| Story::of(plan).at(10).cut(&[N1]);
-    let moved = |plan: &str| cut(plan).at(12).settle().cut(&[N2]);
-    let drifting = format!("{MAJORITY} ; at 0s clock n1 drift=9%");
-    run_twice(moved(&drifting)).assert_shows(KnownFault::MovingPartitionOverlapsAShard);
-    run_twice(moved(MAJORITY)).assert_is_new(Property::RunsOnce);
-    run_twice(cut(&drifting)).assert_is_new(Property::RunsOnce);
 }
 
 #[test]
