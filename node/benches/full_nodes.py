@@ -148,6 +148,13 @@ def refill_after_deletions_in_hashes(cluster: LimitedCluster, _: Namespace) -> N
             client.pipeline([["HDEL", f"hash{key}", *names] for key in range(HASHES)])
     fill(cluster, 100_000)
     report(cluster, "long values after deletions in hashes")
+    cluster.stop(signal.SIGKILL, ["d"])
+    time.sleep(TAKEOVER_SECONDS)
+    report(cluster, "a takeover of those")
+    cluster.stop(signal.SIGTERM)
+    cluster.start()
+    time.sleep(TAKEOVER_SECONDS)
+    report(cluster, "a start from files with those deletions")
 
 
 def lose_and_regain_members(cluster: LimitedCluster, arguments: Namespace) -> None:

@@ -91,6 +91,7 @@ impl Reader {
         let mut blocks = Blocks::new(marker, file);
         for content in &mut blocks {
             self.replay(content)?;
+            self.entries.repack_during_replay();
         }
         Ok(blocks.damage)
     }

@@ -115,6 +115,7 @@ impl Files {
             }
             self.files.push(file);
         }
+        series.reader.entries.repack_after_replay();
         if series.is_damaged {
             series.reader.positions = None;
             series.reader.seal = None;

@@ -74,6 +74,24 @@ impl Entries {
         }
     }
 
+    /// Like [`repack_after_replay`](Self::repack_after_replay), once the entries and the holes nearly fill the budget. A replay repeats
+    /// all deletions since the last rewrite, and would otherwise add the later values on top of their holes.
+    pub(crate) fn repack_during_replay(&mut self) {
+        if self.sums.memory() + self.sums.holes.memory() > self.budget.room() / 4 * 3 {
+            self.repack_after_replay();
+        }
+    }
+
+    /// Repacks at once if there are many holes. The store that takes these entries will not know of them.
+    pub(crate) fn repack_after_replay(&mut self) {
+        if self.budget.covers_process() && self.sums.holes.memory() > self.budget.room() / 16 {
+            let mut repacking = Some(self.begin_repacking());
+            while let Some(rest) = repacking {
+                repacking = self.repack(rest);
+            }
+        }
+    }
+
     pub(crate) fn begin_repacking(&mut self) -> Repacking {
         Repacking { holes: std::mem::take(&mut self.sums.holes), pass: Pass::default() }
     }
