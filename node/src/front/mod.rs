@@ -27,7 +27,7 @@
 //! The node that a client reaches speaks HTTP with the instance. The node beside that instance only relays bytes. This module uses
 //! only the public API of the library.
 
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
@@ -91,7 +91,7 @@ pub struct Front {
 }
 
 /// The front door, for the handlers that are registered before it starts.
-type Started = Arc<OnceLock<Weak<Shared>>>;
+type Started = Arc<Mutex<Weak<Shared>>>;
 
 impl Front {
     /// Registers the front door's services with the node. If `settings` name an application, the node announces it to the other members
@@ -133,7 +133,7 @@ impl Front {
             settings,
             application,
         });
-        started.get_or_init(|| Arc::downgrade(&shared));
+        *started.lock().unwrap_or_else(PoisonError::into_inner) = Arc::downgrade(&shared);
         if let Some(application) = &shared.application {
             tokio::spawn(Arc::clone(application).watch(node.clone()));
         }

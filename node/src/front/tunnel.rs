@@ -2,7 +2,7 @@
 //!
 //! That node first sends one byte, which says whether it has connected to the application.
 
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -79,12 +79,8 @@ pub(super) fn offer(mut builder: Builder, application: &Arc<Application>, starte
 }
 
 /// Waits while another instance may serve the keys of this one. The other proxy cannot know that.
-async fn await_lease(started: &Started) {
-    let lacks_lease = || {
-        let front = started.get().and_then(Weak::upgrade);
-        front.is_some_and(|front| !front.node.has_lease(&front.node.view()))
-    };
-    while lacks_lease() {
+async fn await_lease(node: &Swimring) {
+    while !node.has_lease(&node.view()) {
         Box::pin(tokio::time::sleep(HELD_CHECK_EVERY)).await;
     }
 }
@@ -106,10 +102,13 @@ async fn serve(application: Arc<Application>, started: Started, stream: LongStre
     }
     let Ok((_admitted, connection)) = connected else { return };
     let (mut from_app, mut to_app) = tokio::io::split(connection);
+    let front = started.lock().unwrap_or_else(PoisonError::into_inner).upgrade();
     let requests = async {
         let mut app_reads = true;
         while let Some(Ok(bytes)) = reader.read().await {
-            await_lease(&started).await;
+            if let Some(front) = &front {
+                await_lease(&front.node).await;
+            }
             // An application that has stopped reading may still have answered.
             if app_reads {
                 app_reads = to_app.write_all(&bytes).await.is_ok();

@@ -48,7 +48,7 @@ fn with_values(builder: Builder) -> Builder {
 
 fn key_of(node: &Swimring) -> String {
     let is_its_key = |key: &String| node.owner_of("echo", key.as_bytes()) == Some(node.id());
-    (0..1_000).map(|number| format!("k{number}")).find(is_its_key).unwrap()
+    (0..1_000).map(|number| format!("k{number}")).find(is_its_key).expect("each node owns some keys")
 }
 
 /// Repeats the call if its outcome is unknown.
