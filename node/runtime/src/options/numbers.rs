@@ -69,7 +69,8 @@ pub fn size(text: &str) -> Result<usize, String> {
 pub fn seconds(range: RangeInclusive<u64>) -> impl Fn(&str) -> Result<u64, String> + Clone {
     move |text| {
         let seconds = exact(text).or_else(|| sum_of_times(text)).filter(|seconds| range.contains(seconds));
-        seconds.ok_or_else(|| format!("this takes seconds {}, such as 60, 60s or 1m30s", described(&range)))
+        let examples = if range.contains(&90) { "60, 60s or 1m30s" } else { "10 or 10s" };
+        seconds.ok_or_else(|| format!("this takes seconds {}, such as {examples}", described(&range)))
     }
 }
 
