@@ -30,6 +30,8 @@ const WORK_OF_TURN: usize = 4_096;
 const WORK_PER_OWNER: usize = 256;
 /// So many arcs are as much work as one entry.
 const ARCS_PER_ENTRY: usize = 4;
+/// A group needs a stamp for each set of holders among its arcs. Each is as much work as so many entries.
+const ENTRIES_PER_STAMP: usize = 4;
 
 /// With a longer backlog to any store, turns have one group, and wait for a receipt. Writes queue behind that backlog.
 const BACKLOG_BYTES: usize = 256 << 10;
@@ -94,6 +96,8 @@ pub(super) struct Claims {
     /// The groups to look at.
     pub(super) due: OrderedSet<u16>,
     paused_until: Instant,
+    /// Until then, a late report or the end of a lease may change the evidence. A turn would have to be repeated.
+    undecided_until: Instant,
     /// How many groups each owner has last said that it claims, and when this store has said so.
     pub(super) claimed_by: OrderedMap<usize, u16>,
     told_at: Instant,
@@ -111,6 +115,10 @@ impl Claims {
         if !self.open.is_empty() {
             self.reconsider_at = Some(now);
         }
+    }
+
+    fn next_turn_at(&self) -> Instant {
+        self.paused_until.max(self.undecided_until)
     }
 
     pub(super) fn end_pause(&mut self) {
@@ -156,6 +164,7 @@ impl<W> Epochs<W> {
     fn gather_evidence(&mut self, now: Instant, stored: &Stored<W>) {
         let claims = &mut self.claims;
         claims.reconsider_at = None;
+        claims.undecided_until = Instant::ORIGIN;
         claims.evidence = None;
         if claims.open.is_empty() {
             return;
@@ -198,6 +207,8 @@ impl<W> Epochs<W> {
         let bonds = witnesses.iter().flat_map(|witness| witness.bonds(now));
         let unbound_at = bonds.filter(|(owner, _)| !is_vouched(*owner)).map(|(_, until)| until).max();
         claims.reconsider_at = unbound_at.into_iter().chain([overdue_at]).filter(|at| now < *at).min();
+        let reported_at = (!late.is_empty()).then_some(overdue_at);
+        claims.undecided_until = unbound_at.max(reported_at).unwrap_or_default();
         let inquiry = Inquiry {
             now,
             lists: &self.chosen.lists,
@@ -214,7 +225,7 @@ impl<W> Epochs<W> {
 
     pub(super) fn poll_claims_timeout(&self, now: Instant) -> Option<Instant> {
         let has_turn = !self.claims.due.is_empty() && !self.links.are_saturated();
-        let next_turn = has_turn.then(|| self.claims.paused_until.max(now));
+        let next_turn = has_turn.then(|| self.claims.next_turn_at().max(now));
         next_turn.into_iter().chain(self.claims.reconsider_at).min()
     }
 
@@ -225,13 +236,12 @@ impl<W> Epochs<W> {
         }
         self.tell_progress(now);
         let mut work = 0;
-        while self.claims.paused_until <= now
+        while self.claims.next_turn_at() <= now
             && !self.links.are_saturated()
             && let Some(group) = self.claims.due.pop_first()
         {
             let entries = stored.entries.group(group.into()).len();
-            work +=
-                1 + entries + self.claims.open.get(&group).map_or(0, |claim| claim.arcs.len().div_ceil(ARCS_PER_ENTRY));
+            work += 1 + entries + self.work_of_claim(group);
             self.hand_over(stored, group, &Demand::of_turn());
             self.advance(now, stored, group, &Demand { has_turn: true, awaited: self.awaited_arcs(group) });
             if entries > 0 && self.links.backlog_bytes() > BACKLOG_BYTES {
@@ -241,6 +251,12 @@ impl<W> Epochs<W> {
             }
         }
         false
+    }
+
+    fn work_of_claim(&self, group: u16) -> usize {
+        let arcs = self.claims.open.get(&group).map_or(0, |claim| claim.arcs.len());
+        let stamps = arcs.min(self.count_owners().saturating_sub(1));
+        arcs.div_ceil(ARCS_PER_ENTRY) + ENTRIES_PER_STAMP * stamps
     }
 
     /// A node that leaves waits for as long as there is progress.
