@@ -191,6 +191,7 @@ impl Driver {
                 log_event!(self.log, INFO, event = "joined", %name, %address, "a member is alive")
             }
             State::Down => log_event!(self.log, WARN, event = "down", %name, %address, "a member is down"),
+            State::Left if id == membership.id() => tracing::info!("this node has left its cluster"),
             State::Left => log_event!(self.log, INFO, event = "left", %name, %address, "a member has left"),
             State::Alive | State::Suspect => tracing::debug!(%name, ?state, "the state of a member has changed"),
         }

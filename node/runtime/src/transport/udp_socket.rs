@@ -58,9 +58,11 @@ impl UdpSocket {
             let wanted = RECEIVE_BUFFER_BYTES;
             // The limit is the same for all sockets, and failed dials open further ones.
             static LOGGED: Once = Once::new();
-            LOGGED.call_once(|| {
-                tracing::info!(%address, granted, wanted, "opened a UDP socket; net.core.rmem_max limits its receive buffer");
-            });
+            if granted < wanted {
+                LOGGED.call_once(|| {
+                    tracing::info!(%address, granted, wanted, "opened a UDP socket; net.core.rmem_max limits its receive buffer");
+                });
+            }
         }
         // Linux reports a socket as writable after each packet that it has sent, which would wake the thread for nothing.
         #[expect(deprecated, reason = "its successor is `unsafe`, and the socket owns its descriptor, as that demands")]
