@@ -53,18 +53,46 @@ impl Encoding {
         value: &V,
         bytes: Vec<u8>,
     ) -> Result<Vec<u8>, Failure> {
-        if self == Self::Named && bytes.len() >= PACKED_FROM {
-            let packed = encode_packed(value)?;
-            if packed.len() < bytes.len() && self.decode::<V>(&packed).is_ok() {
-                return Ok(packed);
-            }
+        // A list cannot be packed if only its first item is a byte.
+        if self == Self::Named
+            && bytes.len() >= PACKED_FROM
+            && let Ok(packed) = encode_packed(value)
+            && packed.len() < bytes.len()
+            && self.reads_alike::<V>(&packed, &bytes)
+        {
+            return Ok(packed);
         }
         self.format().check_readable::<V>(&bytes)?;
         Ok(bytes)
     }
 
+    /// Whether packing changes nothing for `V`. An untagged enum may read packed bytes as its variant for text.
+    fn reads_alike<V: Serialize + DeserializeOwned>(self, packed: &[u8], unpacked: &[u8]) -> bool {
+        let after_round_trip = |bytes| {
+            let value: V = self.decode(bytes).ok()?;
+            Some(ByteCounts::of(&self.encode(&value).ok()?))
+        };
+        after_round_trip(packed).is_some_and(|read| {
+            read == ByteCounts::of(unpacked) || after_round_trip(unpacked).is_none_or(|usual| read == usual)
+        })
+    }
+
     pub(super) fn decode<T: DeserializeOwned>(self, bytes: &[u8]) -> Result<T, Failure> {
         self.format().decode(bytes).map_err(Failure::OtherType)
+    }
+}
+
+/// How often each byte occurs in an encoding. Unlike the bytes themselves, that does not depend on the order of hash maps.
+#[derive(PartialEq)]
+struct ByteCounts([usize; 256]);
+
+impl ByteCounts {
+    fn of(bytes: &[u8]) -> Self {
+        let mut counts = [0; 256];
+        for byte in bytes {
+            counts[usize::from(*byte)] += 1;
+        }
+        Self(counts)
     }
 }
 
@@ -107,6 +135,22 @@ mod tests {
         assert_eq!(bytes, b"\x83\xa4user\x01\xa6credit\x02\xa4gone\x91\x03", "all later releases have to read these");
         assert_eq!(Named.decode(&bytes), Ok(After { cents: 2, user: Some(1), items: Vec::new() }));
         assert_eq!(Named.decode::<After>(b"\x80"), Err(Failure::OtherType("missing field `cents`".into())));
+    }
+
+    #[test]
+    fn a_long_value_keeps_its_untagged_variants() {
+        #[derive(PartialEq, Debug, Serialize, Deserialize)]
+        #[serde(untagged)]
+        enum Content {
+            Byte(u8),
+            Text(String),
+            Binary(Vec<u8>),
+        }
+        let is_kept = |value: (Vec<u8>, Vec<Content>)| Named.decode(&Named.encode_value(&value).unwrap()) == Ok(value);
+        let long = || vec![200; PACKED_FROM];
+        assert!(is_kept((Vec::new(), vec![Content::Binary("é".repeat(PACKED_FROM).into())])));
+        assert!(is_kept((long(), vec![Content::Binary(vec![b'a'; 1 << 16])])), "as text, it has the same length");
+        assert!(is_kept((long(), vec![Content::Byte(1), Content::Text("a".into())])));
     }
 
     #[test]
