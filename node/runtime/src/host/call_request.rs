@@ -46,7 +46,7 @@ impl CallRequest {
     }
 
     /// Metadata for the handler, such as a trace context. Default: empty, or with the feature `traces` the current
-    /// `traceparent`. At most
+    /// `traceparent`, and a second line if there is a `tracestate` or baggage. At most
     /// [`CONTEXT_BYTES_MAX`](swimring_forwarder::wire::CONTEXT_BYTES_MAX) (1,024) bytes.
     #[must_use]
     pub fn context(mut self, context: impl Into<Bytes>) -> Self {

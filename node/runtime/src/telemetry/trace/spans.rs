@@ -1,14 +1,17 @@
 //! Spans and contexts of OpenTelemetry.
 
 use bytes::Bytes;
+use opentelemetry::baggage::BaggageExt;
 use opentelemetry::global::{self, BoxedSpan};
 use opentelemetry::trace::{
     FutureExt, Span, SpanContext, SpanId, SpanKind, TraceContextExt, TraceFlags, TraceId, Tracer,
 };
 use opentelemetry::{Context, KeyValue};
 
+use self::appendix::Appendix;
 pub use self::switching::{switch_to, switching};
 
+mod appendix;
 mod switching;
 
 const TRACEPARENT_BYTES: usize = 55;
@@ -35,7 +38,8 @@ pub fn of_caller(service: &str, context: &mut Bytes) -> CallSpan {
 /// Puts a call into the current trace, unless the application has given it a context.
 #[inline]
 pub(crate) fn capture(context: &mut Bytes) {
-    if context.is_empty() && Context::map_current(|current| current.has_active_span()) {
+    if context.is_empty() && Context::map_current(|current| current.has_active_span() || !current.baggage().is_empty())
+    {
         *context = current_context();
     }
 }
@@ -44,12 +48,17 @@ pub(crate) fn capture(context: &mut Bytes) {
 pub(crate) struct Parent(Context);
 
 impl Parent {
-    /// `None` without a trace, or if this thread is in it already, as in a local call.
+    /// `None` without a trace and baggage, or if this thread is in that trace already, as in a local call.
     #[inline]
     pub(crate) fn of(context: &[u8]) -> Option<Self> {
-        let span = parse(context.get(..TRACEPARENT_BYTES)?)?;
-        let is_current = Context::map_current(|current| current.span().span_context().trace_id() == span.trace_id());
-        (!is_current).then(|| Self(Context::current().with_remote_span_context(span)))
+        if context.is_empty() {
+            return None;
+        }
+        let current_trace = Context::map_current(|current| current.span().span_context().trace_id());
+        if parse(context).is_some_and(|span| span.trace_id() == current_trace) {
+            return None;
+        }
+        restore(context, Context::current()).map(Self)
     }
 
     pub(crate) fn enter<T>(&self, run: impl FnOnce() -> T) -> T {
@@ -58,20 +67,31 @@ impl Parent {
     }
 }
 
-/// The context of the span that the application is in. It is empty outside of one.
+/// The span that the application is in, and its baggage. It is empty without both.
 #[doc(hidden)]
 pub fn current_context() -> Bytes {
     Context::map_current(|current| {
         let span = current.span();
-        if span.span_context().is_valid() { traceparent(span.span_context()) } else { Bytes::new() }
+        let span = span.span_context();
+        let parent = if span.is_valid() { traceparent(span) } else { Bytes::new() };
+        Appendix::of(span.trace_state(), current.baggage()).append_to(parent)
     })
+}
+
+/// Adds what [`current_context`] has returned at another node to `base`. `None` if that is neither a span nor baggage.
+fn restore(context: &[u8], base: Context) -> Option<Context> {
+    let baggage = Appendix::read(context).baggage();
+    match (parse(context), baggage) {
+        (Some(span), Some(baggage)) => Some(base.with_remote_span_context(span).with_baggage(baggage)),
+        (Some(span), None) => Some(base.with_remote_span_context(span)),
+        (None, baggage) => baggage.map(|baggage| base.with_baggage(baggage)),
+    }
 }
 
 /// Runs `task` in a context that [`current_context`] has returned at another node.
 #[doc(hidden)]
 pub fn within<F: Future>(context: &[u8], task: F) -> impl Future<Output = F::Output> + use<F> {
-    let remote = parse(context).map(|parent| Context::new().with_remote_span_context(parent));
-    task.with_context(remote.unwrap_or_default())
+    task.with_context(restore(context, Context::new()).unwrap_or_default())
 }
 
 fn traceparent(span: &SpanContext) -> Bytes {
@@ -84,17 +104,18 @@ pub(crate) fn of_owner(service: &str, context: &mut Bytes) -> CallSpan {
 }
 
 fn begin(service: &str, context: &mut Bytes, kind: SpanKind) -> CallSpan {
-    let Some(parent) = parse(context) else { return CallSpan(None) };
+    let parent = restore(context, Context::new()).filter(Context::has_active_span);
+    let Some(parent) = parent else { return CallSpan(None) };
     let tracer = global::tracer("swimring");
     let builder = tracer.span_builder(service.to_owned()).with_kind(kind);
-    let span = builder.start_with_context(&tracer, &Context::new().with_remote_span_context(parent));
+    let span = builder.start_with_context(&tracer, &parent);
     if span.span_context().is_valid() {
         *context = [&traceparent(span.span_context()), &context[TRACEPARENT_BYTES..]].concat().into();
     }
     CallSpan(Some(span))
 }
 
-/// Reads a `traceparent`: `00-TRACE-SPAN-FLAGS`, in hexadecimal digits.
+/// Reads a `traceparent`: `00-TRACE-SPAN-FLAGS`, in hexadecimal digits, and the `tracestate` that may follow.
 fn parse(context: &[u8]) -> Option<SpanContext> {
     let text = std::str::from_utf8(context.get(..TRACEPARENT_BYTES)?).ok()?;
     let mut parts = text.split('-');
@@ -102,7 +123,7 @@ fn parse(context: &[u8]) -> Option<SpanContext> {
     let trace = TraceId::from_hex(parts.next()?).ok()?;
     let span = SpanId::from_hex(parts.next()?).ok()?;
     let flags = TraceFlags::new(u8::from_str_radix(parts.next()?, 16).ok()?);
-    let parent = SpanContext::new(trace, span, flags, true, Default::default());
+    let parent = SpanContext::new(trace, span, flags, true, Appendix::read(context).trace_state());
     (version.len() == 2 && version != "ff" && parent.is_valid()).then_some(parent)
 }
 

@@ -3,7 +3,6 @@
 use std::cell::RefCell;
 use std::future::poll_fn;
 
-use opentelemetry::trace::TraceContextExt;
 use opentelemetry::{Context, ContextGuard};
 
 thread_local! {
@@ -47,12 +46,12 @@ pub fn switching<F: Future>(task: F) -> impl Future<Output = F::Output> {
 /// Continues the present task in the trace of this context, or in none.
 #[doc(hidden)]
 pub fn switch_to(context: &[u8]) {
-    let span = super::parse(context);
+    let next = super::restore(context, Context::new());
     POLLED.with_borrow_mut(|polled| {
-        if let Some(attachment) = polled.as_mut().filter(|attachment| attachment.context.is_some() || span.is_some()) {
+        if let Some(attachment) = polled.as_mut().filter(|attachment| attachment.context.is_some() || next.is_some()) {
             // Detached first, or the thread's stack of contexts would grow with each command.
             *attachment = Attachment::default();
-            *attachment = Attachment::of(span.map(|span| Context::new().with_remote_span_context(span)));
+            *attachment = Attachment::of(next);
         }
     });
 }
