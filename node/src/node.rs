@@ -168,7 +168,10 @@ impl Swimring {
     /// Runs the call at the first `count` owners of its key at once: the owner and its successors, at most 16
     /// (`OWNERS_MAX`). Returns when `quorum` of them have answered, when that has become impossible, or at the deadline.
     ///
-    /// This node's view decides now which nodes are called. Each of them runs the call only if its own ring also
+    /// **Two quorums need not overlap.** The owners are chosen among the members that are present, so after a partition or a
+    /// change of members, a read can miss an acknowledged write. For state that must be read again, use [values](crate::values).
+    ///
+    /// A node that is still joining waits for that first. Its view then decides which nodes are called. Each of them runs the call only if its own ring also
     /// lists it among the first `count` owners. When this returns early, calls that are still in flight continue;
     /// when this future is dropped, they are cancelled. If fewer than `quorum` members own keys, nothing runs at all.
     ///
@@ -185,14 +188,25 @@ impl Swimring {
         self.host.call_member(node, request)
     }
 
-    /// Runs the call at every member that is present in this node's view and not draining, this node included,
-    /// whatever the key. At most 1,024 calls (`CALLS_AT_ONCE_MAX`) are in flight at a time. Waits for all of them, and
-    /// returns one response for each member. The timeout counts from now. If only some members have registered the service,
-    /// the others are left out.
+    /// Runs the call at every present member, this node included, whatever the key. Waits for all of them, and returns one
+    /// response for each. The timeout counts from now, and at most 1,024 calls (`CALLS_AT_ONCE_MAX`) are in flight at a time.
+    ///
+    /// **It leaves out** the members that are cordoned, [not ready](Self::set_ready), leaving or ejected, which
+    /// [`call_all_members`](Self::call_all_members) includes. If only some members have registered the service, it also leaves
+    /// out the others.
+    ///
+    /// A node that is still joining waits for that first. If it has not joined by the deadline, or no member is left to call,
+    /// the only response is an error under this node's id. So the list is never empty.
     ///
     /// The service must be registered with [`Builder::service_everywhere`].
     pub async fn call_members(&self, request: CallRequest) -> Vec<(NodeId, CallResponse)> {
         self.host.call_members(request).await
+    }
+
+    /// Like [`call_members`](Self::call_members), and also calls the members that have given up their keys. Use it to add up
+    /// what the members hold.
+    pub async fn call_all_members(&self, request: CallRequest) -> Vec<(NodeId, CallResponse)> {
+        self.host.call_all_members(request).await
     }
 
     /// Opens a stream of bytes in both directions, without a deadline. The other node accepts it only if it owns the key.

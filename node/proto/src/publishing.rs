@@ -26,6 +26,7 @@ pub struct Edition {
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
 struct Published {
     roster_version: u64,
+    is_joined: bool,
     is_confirmed: bool,
     is_ejected: bool,
     fence: u64,
@@ -86,6 +87,7 @@ impl Publishing {
         let membership = control.membership();
         let state = Published {
             roster_version: membership.roster().version(),
+            is_joined: membership.is_joined(),
             is_confirmed: membership.is_confirmed(),
             is_ejected: membership.record().is_ejected(),
             fence: membership.fence(),

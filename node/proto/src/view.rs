@@ -36,6 +36,7 @@ pub struct View {
     base_lease: BaseLease,
     rivalry: Rivalry,
     is_suspended: bool,
+    is_joined: bool,
     /// Such a process knows only the members that it happened to meet, and sends them no calls.
     has_given_up_joining: bool,
     founding: Founding,
@@ -88,6 +89,7 @@ impl View {
             base_lease: membership.base_lease(),
             rivalry: Rivalry::None,
             is_suspended: false,
+            is_joined: membership.is_joined(),
             has_given_up_joining: membership.has_given_up_joining(),
             founding: membership.founding(),
             fence: membership.fence(),
@@ -324,6 +326,12 @@ impl View {
         }
         let is_joining = self.member(self.me.node).is_none_or(|own| own.record.phase() == Phase::Joining);
         !is_joining || !self.owners.all().is_empty()
+    }
+
+    /// Whether a seed has let this node in, or it has begun a cluster. Until then, the view may lack any member.
+    #[doc(hidden)]
+    pub fn knows_members(&self) -> bool {
+        self.is_joined
     }
 
     /// What silent seeds mean for this node.

@@ -5,7 +5,7 @@ use std::fmt::{self, Debug, Formatter};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::{CallError, CallRequest, NotExecuted, ServiceOf, Why};
+use super::{CallError, CallRequest, CallResponse, NotExecuted, ServiceOf, Why};
 use crate::{NodeId, Swimring};
 
 /// Calls one [`ServiceOf`]. It is cheap to make and to clone.
@@ -24,13 +24,26 @@ impl<A: Serialize, R: DeserializeOwned> ServiceClient<A, R> {
         self.service.reply_in(self.node.call(self.service.request(key, argument)?).await)
     }
 
-    /// Runs the handler at each member that has the service and is not draining, and returns a result for each. The service has to
-    /// be declared with [`everywhere`](ServiceOf::everywhere). If no call can be sent, this node has the only result.
+    /// Runs the handler at each member that has the service, and returns a result for each. It leaves out the members that are
+    /// cordoned, not ready or leaving. The service has to be declared with [`everywhere`](ServiceOf::everywhere).
+    ///
+    /// A node that is still joining waits for that first. If no call can be sent, the only result is an error under this node's id.
     pub async fn call_members(&self, argument: &A) -> Vec<(NodeId, Result<R, CallError>)> {
-        let responses = match self.request_for_members(argument) {
-            Ok(request) => self.node.call_members(request).await,
-            Err(error) => return vec![(self.node.id(), Err(error))],
-        };
+        match self.request_for_members(argument) {
+            Ok(request) => self.replies_in(self.node.call_members(request).await),
+            Err(error) => vec![(self.node.id(), Err(error))],
+        }
+    }
+
+    /// Like [`call_members`](Self::call_members), and also calls the members that are cordoned, not ready or leaving.
+    pub async fn call_all_members(&self, argument: &A) -> Vec<(NodeId, Result<R, CallError>)> {
+        match self.request_for_members(argument) {
+            Ok(request) => self.replies_in(self.node.call_all_members(request).await),
+            Err(error) => vec![(self.node.id(), Err(error))],
+        }
+    }
+
+    fn replies_in(&self, responses: Vec<(NodeId, CallResponse)>) -> Vec<(NodeId, Result<R, CallError>)> {
         responses.into_iter().map(|(member, response)| (member, self.service.reply_in(response))).collect()
     }
 

@@ -6,6 +6,7 @@ use swimring_membership::Phase;
 use swimring_proto::eligibility::Reason;
 use swimring_proto::view::View;
 
+use super::refusing::refused;
 use super::{CallResponse, Calls};
 
 impl Calls {
@@ -52,6 +53,11 @@ impl Calls {
     /// Adds the [cause](Self::cause_of) to an error.
     pub fn explain(&self, error: NotExecuted) -> NotExecuted {
         self.cause_of(error.why()).map_or(error, |cause| error.caused_by(cause.text()))
+    }
+
+    /// The response to a call that was not made, with its [cause](Self::cause_of).
+    pub(crate) fn not_executed(&self, why: Why) -> CallResponse {
+        self.explained(refused(why))
     }
 
     pub(super) fn explained(&self, mut response: CallResponse) -> CallResponse {

@@ -2,11 +2,13 @@
 //! certain member, or to every member.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::StreamExt;
-use swimring_forwarder::Outcome;
 use swimring_forwarder::wire::Scope;
+use swimring_forwarder::{Outcome, Why};
 use swimring_membership::{Member, NodeId, Phase};
+use swimring_proto::view::View;
 use tokio::task::JoinSet;
 
 use super::{CallRequest, Host};
@@ -45,6 +47,10 @@ fn is_ok(response: &CallResponse) -> bool {
     matches!(response.outcome, Outcome::Ok(_))
 }
 
+fn is_joining(view: &View) -> bool {
+    view.member(view.me().node).is_some_and(|own| own.record.phase() == Phase::Joining)
+}
+
 impl CallRequest {
     /// The same call, addressed to one node.
     fn at(&self, node: NodeId, scope: Scope) -> CallOptions {
@@ -76,9 +82,13 @@ impl Host {
         // The calls run in tasks of their own.
         trace::capture(&mut request.options.payload.context);
         let count = count.min(OWNERS_MAX);
-        let view = self.view();
         let payload = &request.options.payload;
-        let nodes = view.routes(&payload.service).owners(self.hash(&payload.key), usize::from(count));
+        let hash = self.hash(&payload.key);
+        let owners_in = |view: &View| view.routes(&payload.service).owners(hash, usize::from(count));
+        // A node that is about to take keys may complete the quorum itself.
+        let is_settled = |view: &View| !is_joining(view) || owners_in(view).len() >= quorum;
+        let view = self.await_members(&mut request.options.timeout, is_settled).await;
+        let nodes = view.map(|view| owners_in(&view)).unwrap_or_default();
         let owners = nodes.into_iter().map(|owner| (owner, None)).collect();
         let mut gathered = Gathered { owners, quorum };
         if gathered.owners.len() < quorum {
@@ -116,11 +126,53 @@ impl Host {
     }
 
     pub async fn call_members(&self, request: CallRequest) -> Vec<(NodeId, CallResponse)> {
+        let stays = |member: &Member| member.is_in_service() && member.record.phase() != Phase::Draining;
+        self.call_members_that(stays, request).await
+    }
+
+    pub async fn call_all_members(&self, request: CallRequest) -> Vec<(NodeId, CallResponse)> {
+        self.call_members_that(|member| member.state.is_present(), request).await
+    }
+
+    async fn call_members_that(
+        &self,
+        is_called: fn(&Member) -> bool,
+        mut request: CallRequest,
+    ) -> Vec<(NodeId, CallResponse)> {
+        let mut nodes = Vec::new();
+        if let Some(view) = self.await_members(&mut request.options.timeout, |_| true).await {
+            let routes = view.routes(&request.options.payload.service);
+            let called = view.members().filter(|member| is_called(member) && !routes.is_lacking_at(member));
+            nodes.extend(called.map(|member| member.record.id()));
+        }
+        if nodes.is_empty() {
+            // An empty list would look like a complete result.
+            return vec![(self.id(), self.0.calls.not_executed(Why::NoOwner))];
+        }
+        self.call_nodes(nodes, &request).await
+    }
+
+    /// Waits for a view that has the cluster's members and is settled, at the cost of `timeout`. `None` if there is none in time.
+    async fn await_members(&self, timeout: &mut Duration, is_settled: impl Fn(&View) -> bool) -> Option<Arc<View>> {
+        let is_usable = |view: &View| view.knows_members() && is_settled(view);
         let view = self.view();
-        let stays = |member: &&Member| member.is_in_service() && member.record.phase() != Phase::Draining;
-        let routes = view.routes(&request.options.payload.service);
-        let called = view.members().filter(stays).filter(|member| !routes.is_lacking_at(member));
-        let nodes: Vec<NodeId> = called.map(|member| member.record.id()).collect();
+        if is_usable(&view) {
+            return Some(view);
+        }
+        let deadline = self.clock().now() + *timeout;
+        let ending = self.calls().ending();
+        let view = tokio::select! {
+            biased;
+            // First, because the node's timers end with it.
+            () = ending.cancelled() => None,
+            view = self.wait_for(is_usable) => view,
+            () = self.calls().within(self.clock().wait_until(deadline)) => None,
+        };
+        *timeout = deadline.since(self.clock().now());
+        view
+    }
+
+    pub(super) async fn call_nodes(&self, nodes: Vec<NodeId>, request: &CallRequest) -> Vec<(NodeId, CallResponse)> {
         // Collected first: with a closure over references across the `await`, the compiler would not take this future for `Send`.
         let requests: Vec<CallOptions> = nodes.iter().map(|node| request.at(*node, Scope::Members)).collect();
         let responses = self.each(requests.into_iter()).await;
