@@ -24,7 +24,7 @@ pub struct Commitments {
     pub stop_stage: StopStage,
 }
 
-/// How far a member's graceful shutdown is. It only advances.
+/// How far a member's graceful shutdown is. It only advances, unless the member revokes a hand-over.
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
 #[doc(hidden)]
 #[non_exhaustive]

@@ -54,6 +54,10 @@ impl Formats {
     pub const SHARED_ROOM: Self = Self::CLUSTER_IDS;
     /// Support: the node promises leases to the members that a poll names, and reports its promises. It has that bit too.
     pub const SUPPORT: Self = Self::CLUSTER_IDS;
+    /// Confirmed records: the node answers a call with a member's record once its view has that. It has that bit too.
+    pub const CONFIRMED_RECORDS: Self = Self::CLUSTER_IDS;
+    /// Published state: the node sends what it has published to the members that subscribe. It has that bit too.
+    pub const PUBLISHED_STATE: Self = Self::CLUSTER_IDS;
 
     /// All formats that this release understands.
     pub const OWN: Self = Self(Self::OF_0_1_6.0 | Self::CLUSTER_IDS.0);

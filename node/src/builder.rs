@@ -374,6 +374,13 @@ impl Builder {
         self
     }
 
+    /// Starts the node without keys, until [`Swimring::set_ready`] says that the application can serve them. Meanwhile it is a
+    /// member, makes calls, and can publish and watch state.
+    pub fn not_ready(mut self) -> Self {
+        self.host.starts_ready = false;
+        self
+    }
+
     /// A key and a value that other members see in this node's profile. The front door uses `swimring.app`.
     /// At most 16 tags, each with a different key of 1 to 32 printable bytes and a value of at most 128.
     pub fn tag(mut self, key: impl Into<String>, value: impl Into<String>) -> Self {

@@ -71,8 +71,19 @@ impl Swimring {
         self.host.calls().why_not_ready().map(|reason| reason.text().into())
     }
 
-    /// Gives up this node's keys (`true`) or takes keys again (`false`). Use it when the application is unhealthy but
-    /// still running.
+    /// Says whether the application can serve keys. A node starts as ready, unless it was built with [`Builder::not_ready`].
+    ///
+    /// A node that is not ready owns no keys and runs no work. It stays a member, makes calls, and keeps its published state.
+    /// Returns once this node's own view has the change. The other members learn it within moments, so call
+    /// [`hand_over`](Self::hand_over) before you stop a server.
+    ///
+    /// `set_ready(true)` ends neither a [cordon](Self::cordon) nor a hand-over, so a health check may call it at any time.
+    pub async fn set_ready(&self, is_ready: bool) {
+        self.host.set_ready(is_ready).await;
+    }
+
+    /// Gives up this node's keys (`true`) or takes keys again (`false`), as `swimring cordon` does for an operator. For the
+    /// health of the application, use [`set_ready`](Self::set_ready).
     ///
     /// A cordoned node stays a member, finishes the calls it has, and can call other nodes.
     /// [`call_members`](Self::call_members) leaves it out. Returns once this node's own view has the change; the
@@ -81,7 +92,7 @@ impl Swimring {
         self.host.cordon(cordoned).await;
     }
 
-    /// Takes keys again after [`cordon`](Self::cordon). The same as `cordon(false)`.
+    /// Takes keys again after [`cordon`](Self::cordon) or [`hand_over`](Self::hand_over). The same as `cordon(false)`.
     pub async fn uncordon(&self) {
         self.host.uncordon().await;
     }
@@ -97,7 +108,7 @@ impl Swimring {
     ///
     /// Returns false if progress has stopped while values were left. It does nothing at the only member, or at one without values.
     pub async fn hand_over(&self) -> bool {
-        self.values.hand_over().await
+        self.values.hand_over_keys().await
     }
 
     /// Leaves the cluster without failing calls: stops its work, gives up the keys, finishes the calls in flight, tells the other

@@ -39,7 +39,7 @@ impl Stop<'_> {
         let is_handed_over = tokio::select! {
             biased;
             _ = node.wait_for(|view| !Others::of(view).own_keys), if !self.awaits_absent_owners => true,
-            is_handed_over = node.hand_over() => is_handed_over,
+            is_handed_over = node.values.hand_over() => is_handed_over,
         };
         self.disconnect.await;
         if !is_handed_over && node.values.store().is_some_and(|store| store.is_missed_only_if_dead()) {

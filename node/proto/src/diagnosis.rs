@@ -127,6 +127,7 @@ impl Survey {
         found.extend(self.lack_of_reserve());
         found.extend(self.presets());
         found.extend(self.draining());
+        found.extend(self.not_ready());
         found.extend(self.prefilling_members());
         found.extend(self.moving_values());
         found.extend(self.members_without_rule());

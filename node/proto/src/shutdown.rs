@@ -10,7 +10,7 @@ use swimring_membership::Instant;
 /// How often the driver asks for the next step.
 pub const POLL_EVERY: Duration = Duration::from_millis(10);
 /// How long the node still serves callers that do not know yet that its keys have new owners.
-pub(crate) const DRAIN_TIME: Duration = Duration::from_millis(500);
+pub const DRAIN_TIME: Duration = Duration::from_millis(500);
 /// How long the node takes to send its goodbye.
 const GOODBYE_TIME: Duration = Duration::from_millis(200);
 /// How long the other members may take to close their connections after their last replies. A paused member cannot delay

@@ -107,6 +107,14 @@ pub struct Cordon {
     pub is_hand_over: bool,
 }
 
+impl Cordon {
+    /// What two causes amount to.
+    #[must_use]
+    pub fn and(self, other: Self) -> Self {
+        Self { since: self.since.min(other.since), is_hand_over: self.is_hand_over && other.is_hand_over }
+    }
+}
+
 /// What the driver does next.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
 #[expect(clippy::exhaustive_enums, reason = "only the packages of Swimring use it")]

@@ -43,11 +43,13 @@ use crate::work::Work;
 
 mod address;
 mod call_request;
+mod cordoning;
 mod departures;
 mod development;
 mod discovery;
 mod fan_out;
 mod fences;
+mod informing;
 mod leaving;
 mod majority;
 mod offers;

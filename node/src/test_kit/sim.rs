@@ -552,7 +552,7 @@ async fn shut_down(node: &Swimring, clients: ClientShutdown) {
     if node.values.store().is_some_and(|store| store.data().bytes >= LARGE_STORE_BYTES) {
         let wound_down = node.host.wind_down(StopPolicy::after_values(GRACE), clients.finish_requests).await;
         // If values are left, the departure continues waiting for them.
-        node.hand_over().await;
+        node.values.hand_over().await;
         clients.disconnect.await;
         node.host.depart(wound_down).await;
     } else {

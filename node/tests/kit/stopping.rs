@@ -19,6 +19,7 @@ const GRACE: Duration = Duration::from_secs(25);
 enum Way {
     Leave,
     HandOverAndLeave,
+    NotReadyAndLeave,
     /// As `serve` and the command do.
     Server,
 }
@@ -29,6 +30,10 @@ impl Way {
             Self::Leave => node.leave(GRACE).await,
             Self::HandOverAndLeave => {
                 assert!(node.hand_over().await);
+                node.leave(GRACE).await
+            }
+            Self::NotReadyAndLeave => {
+                node.set_ready(false).await;
                 node.leave(GRACE).await
             }
             Self::Server => Stop::new(StopPolicy::after_values(GRACE)).run(&node).await.unfinished,
@@ -109,6 +114,11 @@ fn leave_keeps_the_last_writes() {
 #[test]
 fn a_hand_over_before_leave_keeps_the_last_writes() {
     check_both_modes(Way::HandOverAndLeave);
+}
+
+#[test]
+fn nodes_that_are_not_ready_before_they_leave_keep_the_last_writes() {
+    check_both_modes(Way::NotReadyAndLeave);
 }
 
 #[test]

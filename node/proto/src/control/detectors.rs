@@ -44,6 +44,8 @@ impl Control {
             Reason::AwaitsSeeds => {
                 !self.membership.is_joined() && matches!(self.membership.founding(), Founding::Awaits(_))
             }
+            // Until then, the phase of a joiner says that the node does not know the members.
+            Reason::NotReady => is_reported && self.membership.is_joined(),
             Reason::SeedsSilent => !self.membership.is_joined(),
             Reason::StuckRuntime => fault() == Some(Fault::StuckRuntime),
             Reason::BlockedPort => fault() == Some(Fault::BlockedPort),
@@ -193,6 +195,15 @@ impl Control {
     pub fn advance_stop(&mut self, now: Instant, stage: StopStage) {
         self.stop_stage = self.stop_stage.max(stage);
         self.process_events(now);
+    }
+
+    /// Tells the other members that this node stays, although it has handed its keys over.
+    #[doc(hidden)]
+    pub fn revoke_hand_over(&mut self, now: Instant) {
+        if self.stop_stage == StopStage::ServesClients {
+            self.stop_stage = StopStage::Stays;
+            self.process_events(now);
+        }
     }
 
     /// Lets this node take keys even if that ends the epochs of its cluster.

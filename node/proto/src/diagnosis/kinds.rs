@@ -38,6 +38,7 @@ pub(super) const CONNECTIONS: Kind<'static> = Kind("connections");
 pub(super) const DAMAGED_FILES: Kind<'static> = Kind("damaged_files");
 pub(super) const DEAD: Kind<'static> = Kind("dead");
 pub(super) const DRAINING: Kind<'static> = Kind("draining");
+pub(super) const NOT_READY: Kind<'static> = Kind("not_ready");
 pub(super) const EFFECTS_FAILED: Kind<'static> = Kind("effects_failed");
 pub(super) const EFFECTS_FAILING: Kind<'static> = Kind("effects_failing");
 pub(super) const EFFECTS_HANDLED: Kind<'static> = Kind("effects_handled");

@@ -69,12 +69,25 @@ impl Survey {
 
     pub(super) fn draining(&self) -> Vec<Problem> {
         let draining = self.members.iter().filter(|member| member.phase == Phase::Draining);
+        let draining = draining.filter(|member| member.reason() != Some(Reason::NotReady));
         let draining: Vec<&String> = draining.map(|member| &member.name).collect();
         if draining.is_empty() {
             return Vec::new();
         }
         let text = format!("{} gives up its keys: it is cordoned or leaving", names(&draining));
         vec![problem(Severity::Note, kinds::DRAINING, &draining, text, "`swimring uncordon` makes it take keys again")]
+    }
+
+    pub(super) fn not_ready(&self) -> Vec<Problem> {
+        let not_ready = self.members.iter().filter(|member| member.reason() == Some(Reason::NotReady));
+        let not_ready: Vec<&String> = not_ready.map(|member| &member.name).collect();
+        if not_ready.is_empty() {
+            return Vec::new();
+        }
+        let text = format!("{} takes no keys: its application is not ready", names(&not_ready));
+        let advice =
+            "it takes keys once the application says that it is ready. If that lasts, read the application's log";
+        vec![problem(Severity::Note, kinds::NOT_READY, &not_ready, text, advice)]
     }
 
     pub(super) fn views(&self) -> Vec<Problem> {

@@ -3,6 +3,7 @@
 use swimring_membership::{Phase, State};
 
 use super::{Problem, Severity, Survey, SurveyedMember};
+use crate::eligibility::Reason;
 
 impl Survey {
     /// Why the next member should not be restarted now. Empty: it may be.
@@ -44,6 +45,7 @@ impl Survey {
         }
         let is_explained = problems.iter().any(|problem| problem.members.contains(&member.name));
         match member.phase {
+            _ if member.reason() == Some(Reason::NotReady) => Some("is not ready"),
             Phase::Joining if member.answered && !is_explained => Some("is still joining"),
             Phase::Draining if member.answered => Some("is cordoned or leaving"),
             Phase::Ready if member.prefills() => Some("is about to leave"),

@@ -166,6 +166,13 @@ reasons! {
         text: "this node is cordoned",
         diagnosis: Diagnosis::Elsewhere,
     }
+    NotReady {
+        code: "not_ready",
+        effect: Effect::Drains,
+        forwards_calls: true,
+        text: "the application of this node is not ready",
+        diagnosis: Diagnosis::Elsewhere,
+    }
     LacksStore {
         code: "lacks_store",
         effect: Effect::WithholdsKeys,

@@ -30,6 +30,8 @@ pub(crate) enum ControlRequest {
     StoredValue,
     /// Publish how far the shutdown is. Answered once the published view says so.
     Stop(StopStage, oneshot::Sender<()>),
+    /// Publish that the node stays after a hand-over.
+    RevokeHandOver,
     /// Give up the keys permanently. Answered once the published view says so.
     Drain(oneshot::Sender<()>),
     /// Give up the keys while this is true. Answered once the published view says so.
@@ -105,6 +107,7 @@ impl Driver {
                 self.control.advance_stop(now, stage);
                 self.publish_waiters.push(done);
             }
+            ControlRequest::RevokeHandOver => self.control.revoke_hand_over(now),
             ControlRequest::Drain(done) => {
                 self.control.command_majority(now, |majority| majority.begin_to_leave(now));
                 self.control.report(now, Reason::Leaving, true);

@@ -1,17 +1,17 @@
-//! How a node gives up its keys and ends: cordoning, leaving gracefully, and closing at once. `Shutdown` decides the steps.
+//! How a node ends: leaving gracefully, and closing at once. `Shutdown` decides the steps.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use futures_util::future::{BoxFuture, OptionFuture};
+use futures_util::future::BoxFuture;
 use swimring_membership::{Instant, Member, Phase, StopStage};
 use swimring_proto::shutdown::{POLL_EVERY, ShutdownStep, Unfinished};
-use swimring_proto::winding_down::{Cordon, Others, StopPolicy, WindDown};
+use swimring_proto::winding_down::{Others, StopPolicy, WindDown};
 use tokio::sync::oneshot;
 
 use super::Host;
 use crate::gossip::ControlRequest;
-use crate::keeper::{Keeper, Prefill};
+use crate::keeper::Keeper;
 use crate::log_event;
 
 /// How long a node that leaves waits until the other voters can do without its vote.
@@ -24,47 +24,6 @@ const GOODBYE_MAX: Duration = Duration::from_millis(200);
 const CLOSE_MAX: Duration = Duration::from_secs(2);
 
 impl Host {
-    pub async fn cordon(&self, cordoned: bool) {
-        let since = self.present_cordon().map_or(self.clock().now(), |cordon| cordon.since);
-        self.set_cordon(cordoned.then_some(Cordon { since, is_hand_over: false })).await;
-    }
-
-    /// Gives up the keys for a successor. If none stays, the node's shutdown takes them back.
-    pub async fn cordon_for_hand_over(&self) {
-        if self.present_cordon().is_none() {
-            self.set_cordon(Some(Cordon { since: self.clock().now(), is_hand_over: true })).await;
-        }
-    }
-
-    async fn set_cordon(&self, cordon: Option<Cordon>) {
-        if cordon.is_some() {
-            log_event!(self.log(), INFO, event = "draining", "this node is cordoned: it gives up its keys");
-        } else {
-            log_event!(self.log(), INFO, event = "ready", "this node takes keys again");
-            if !self.work().is_leaving() {
-                self.work().unsaved.store(0, Ordering::Relaxed);
-            }
-        }
-        *self.0.gossip.cordon.lock() = cordon;
-        let (done, applied) = oneshot::channel();
-        self.ask(ControlRequest::Cordon(cordon.is_some(), done)).await;
-        // If the node has ended, it owns no keys.
-        _ = applied.await;
-    }
-
-    pub async fn uncordon(&self) {
-        self.cordon(false).await;
-    }
-
-    /// Lets the other owners copy what they will keep without this node, which serves its keys meanwhile.
-    pub async fn prefill_successors(&self) {
-        OptionFuture::from(self.keeper().map(|keeper| keeper.prefill(Prefill::Successors))).await;
-    }
-
-    pub(super) fn present_cordon(&self) -> Option<Cordon> {
-        *self.0.gossip.cordon.lock()
-    }
-
     pub fn leave(&self, grace: Duration) -> BoxFuture<'_, Unfinished> {
         Box::pin(async move {
             let wound_down = self.wind_down(StopPolicy::within(grace), Box::pin(async {})).await;

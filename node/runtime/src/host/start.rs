@@ -11,10 +11,12 @@ use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Config, Formats, Name, NodeId, Preset, Profile, Rng, Settings, Start};
 use swimring_proto::affiliation::{self, ClusterId, Files};
 use swimring_proto::control::Control;
+use swimring_proto::eligibility::Reason;
 use swimring_proto::epochs::FoundValues;
 use swimring_proto::hello::Class;
 use swimring_proto::leases::Tolerance;
 use swimring_proto::peers::{Peers, PeersConfig};
+use swimring_proto::winding_down::Cordon;
 use swimring_proto::work::fence_at;
 use swimring_ring::{ARCS_LOG2_MAX, ARCS_LOG2_MIN, Hashing, KeyHasher, Placement};
 
@@ -24,7 +26,7 @@ use super::development::follow_registry;
 use super::discovery::{await_other_node, discover};
 use super::renewal::{Renewal, keep_identity};
 use super::seeds::{Discover, Seeds};
-use super::{Host, Parts, StartError, report};
+use super::{Host, Parts, StartError, informing, report};
 use crate::calls::long_streams::{LongStreams, StreamService};
 use crate::calls::{Calls, CallsStart, Connections, Routing};
 use crate::development::{self, ANY_PORT, Addresses, Registry};
@@ -67,6 +69,7 @@ pub struct HostSettings {
     pub zone: Option<String>,
     pub weight: u16,
     pub services_only: bool,
+    pub starts_ready: bool,
     pub tags: Vec<(String, String)>,
     pub membership: Settings,
     pub tolerance: Tolerance,
@@ -137,6 +140,7 @@ impl HostSettings {
             zone: None,
             weight: 1,
             services_only: false,
+            starts_ready: true,
             tags: Vec::new(),
             membership: Settings::preset(Preset::Lan),
             tolerance: Tolerance::default(),
@@ -374,6 +378,7 @@ impl Prepared {
         let (work, work_inputs) = Work::new(self.settings.command_readers.clone());
         self.add_service(swimring_proto::work::SERVICE, work.service());
         self.add_service(report::LOAD_SERVICE, report::load_service(answering.clone()));
+        self.add_service(informing::SERVICE, informing::service(answering.clone()));
         let job_records = self.state.jobs();
         self.add_service(work::jobs::SERVICE, work.jobs.service(Clock::new(Arc::clone(self.system()))));
         let local = self.gossip_socket.local_addr();
@@ -484,6 +489,7 @@ impl Prepared {
         if has_saved_alone && registry.is_none() {
             control.note_saved_alone();
         }
+        control.report(clock.now(), Reason::NotReady, !settings.starts_ready);
         control.withhold_keys(clock.now(), withholds_keys);
         if withholds_keys {
             control.command_majority(clock.now(), |majority| majority.note_saving(found_values));
@@ -508,6 +514,8 @@ impl Prepared {
             majority: majority.clone(),
             lone_pause_max: gossip::lone_pause_max(registry.is_some(), settings.has_actors),
         })?;
+        // An application that has never been ready gets no keys, not even in a stop of all nodes.
+        *gossip.not_ready.lock() = (!settings.starts_ready).then(|| Cordon { since: clock.now(), is_hand_over: false });
         let rng = Rng::new(system.seed());
         let port = Port::open(
             Class::Calls,

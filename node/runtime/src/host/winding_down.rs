@@ -59,7 +59,7 @@ impl Host {
                     found.has_unsaved_values = self.count_unsaved_values() > 0;
                 }
                 Step::GiveUpKeys => _ = timeout(PUBLISHED_WITHIN, self.cordon_for_hand_over()).await,
-                Step::TakeKeysBack => _ = timeout(PUBLISHED_WITHIN, self.uncordon()).await,
+                Step::TakeKeysBack => _ = timeout(PUBLISHED_WITHIN, self.take_keys_back()).await,
                 Step::EndActors => self.work().withdraw_actors(),
                 Step::GiveUpVote => self.ask_by(now + PUBLISHED_WITHIN, ControlRequest::Drain).await,
                 Step::WarnOfLoss => self.warn_of_loss(policy.awaits_successor_for),

@@ -48,6 +48,7 @@ const ACTIONS: &[(&str, &str, &str)] = &[
     ("ready", "back in service", "returned to service"),
     ("ready", "", "became ready for keys"),
     ("draining", "is cordoned", "got cordoned"),
+    ("draining", "application", "gave up keys for an application that is not ready"),
     ("draining", "", "began to hand over keys"),
     ("left", "", "left gracefully"),
     ("down", "ended without leaving", "exited without leaving the cluster"),

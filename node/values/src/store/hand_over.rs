@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures_util::future::join;
 use swimring_membership::State;
 use swimring_proto::rebalancing::Patience;
 use swimring_proto::view::View;
@@ -17,6 +18,28 @@ const POLL_EVERY: Duration = Duration::from_millis(20);
 const ASK_EVERY: Duration = Duration::from_millis(500);
 
 impl Values {
+    /// For an application that stops its own server next: gives up the keys even without values, and returns once the members know.
+    pub async fn hand_over_keys(&self) -> bool {
+        let host = self.host();
+        if is_only_member(&host.view()) {
+            return self.hand_over().await;
+        }
+        host.announce_hand_over().await;
+        let has_values = self.store().is_some_and(|store| !store.is_empty());
+        if has_values && Others::of(&host.view()).has_successor {
+            host.prefill_successors().await;
+        }
+        host.cordon_for_hand_over().await;
+        let takeover = async {
+            match self.store() {
+                Some(store) if has_values => await_takeover(host, store).await,
+                store => store.is_none_or(has_left_replicas),
+            }
+        };
+        let (is_taken_over, ()) = join(takeover, host.inform_members()).await;
+        is_taken_over
+    }
+
     /// Prefills the successors, gives up the keys, and waits until other nodes have the values. Returns false if progress has
     /// stopped before that, or if they have no room for all replicas.
     pub async fn hand_over(&self) -> bool {
