@@ -1,4 +1,12 @@
-//! Members, ownership, and the life of a node. `docs/library.md` is the manual.
+//! Members, ownership, and the life of a node. `docs/library.md` and `docs/peers.md` are the manual.
+//!
+//! Most programs need only [`Peer`]. [`View`] and [`Member`] show the state of the membership protocol itself.
+
+#[cfg(feature = "library")]
+pub use self::{
+    peer::Peer,
+    peers::{PeerChange, Peers},
+};
 
 #[cfg(feature = "library")]
 #[doc(inline)]
@@ -13,6 +21,11 @@ pub use {
 };
 #[doc(inline)]
 pub use {
-    swimring_membership::{Event, Member, Name, NodeId, Preset, Settings},
+    swimring_membership::{Event, InvalidProfile, Member, Name, NodeId, Preset, Profile, Settings},
     swimring_proto::view::View,
 };
+
+#[cfg(feature = "library")]
+mod peer;
+#[cfg(feature = "library")]
+mod peers;

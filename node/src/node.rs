@@ -23,6 +23,7 @@ use swimring_values::node::Values;
 use tokio::sync::{broadcast, watch};
 
 use crate::arcs::ArcEvents;
+use crate::cluster::{Peer, Peers};
 use crate::{
     Builder, CallRequest, CallResponse, DeclaredMap, Event, FailedEffect, Gathered, Key, LongStream, LostMember, Map,
     MapError, MapOf, Member, Name, NameLost, NeverReady, NodeId, RingChange, ServiceClient, ServiceOf, StartError,
@@ -103,10 +104,14 @@ impl Swimring {
         self.host.work().finish().await;
     }
 
-    /// Replicates this node's values to its successors, gives up its keys, and waits until other members have the values, for as
-    /// long as data moves. [`leave`](Self::leave) does this too; call it before that if the values may take longer than the grace period.
+    /// Gives up this node's keys, and returns once the present members know that, so that none sends it further requests.
+    /// It is the first step of a graceful shutdown: then stop your own server, and then [`leave`](Self::leave).
     ///
-    /// Returns false if progress has stopped while values were left. It does nothing at the only member, or at one without values.
+    /// The node can still make calls, and its peers see it [as leaving](crate::cluster::Peer::is_leaving). It waits for up to 5 s
+    /// for a member that does not answer. If it has values, it also waits until other members have them, for as long as data
+    /// moves. The only member of a cluster keeps its keys, because no other could serve them.
+    ///
+    /// Returns false if progress has stopped while values were left.
     pub async fn hand_over(&self) -> bool {
         self.values.hand_over_keys().await
     }
@@ -292,6 +297,51 @@ impl Swimring {
 
 /// # Members and ownership
 impl Swimring {
+    /// A stream of the present members, this node included, and then of each one that is added, updated or removed.
+    ///
+    /// It never lags and never fails. A slow reader gets the net difference to what it was last told.
+    ///
+    /// ```no_run
+    /// use std::collections::HashMap;
+    /// use swimring::Swimring;
+    /// use swimring::cluster::PeerChange;
+    ///
+    /// async fn follow_ports(node: Swimring) {
+    ///     let mut ports = HashMap::new();
+    ///     let mut peers = node.peers();
+    ///     while let Some(change) = peers.next().await {
+    ///         match change {
+    ///             PeerChange::Added(peer) | PeerChange::Updated(peer) => ports.insert(peer.id(), peer.tag("port").map(String::from)),
+    ///             PeerChange::Removed(peer) => ports.remove(&peer.id()),
+    ///         };
+    ///     }
+    /// }
+    /// ```
+    pub fn peers(&self) -> Peers {
+        Peers::new(self.host.clone())
+    }
+
+    /// The member with this id, if it is present.
+    pub fn peer(&self, id: NodeId) -> Option<Peer> {
+        let view = self.view();
+        let member = view.member(id).filter(|member| member.state.is_present())?;
+        Some(Peer::new(member.clone(), self.id()))
+    }
+
+    /// The first `count` owners of `key` among the ready members that have [registered](Builder::role) `service`: the owner,
+    /// and then its successors, in different zones as far as possible. If no member has registered it, all members count.
+    ///
+    /// The list is shorter if fewer members are ready. It is empty while this node is still joining, and in
+    /// [majority mode](Builder::majority) while it has no lease. There, a member that is down stays in it until its lease has ended.
+    pub fn owners_of(&self, service: &str, key: &[u8], count: usize) -> Vec<Peer> {
+        let view = self.view();
+        if !view.knows_members() {
+            return Vec::new();
+        }
+        let owners = view.owners_of(service, self.hash(key), count).into_iter().filter_map(|owner| view.member(owner));
+        owners.map(|member| Peer::new(member.clone(), self.id())).collect()
+    }
+
     /// The current view: a consistent snapshot of members and ring.
     pub fn view(&self) -> Arc<View> {
         self.host.view()
@@ -323,7 +373,7 @@ impl Swimring {
         self.view().owner_of(service, self.hash(key))
     }
 
-    /// Subscribes to membership events. When an event arrives, [`view`](Self::view) already contains the change. A
+    /// Subscribes to the events of the membership protocol. To follow the members, [`peers`](Self::peers) is simpler. When an event arrives, [`view`](Self::view) already contains the change. A
     /// receiver that falls behind gets an error with the number of missed events.
     pub fn events(&self) -> broadcast::Receiver<Event> {
         self.host.events()
@@ -431,7 +481,25 @@ impl Swimring {
         self.host.admission_stats()
     }
 
-    /// Changes this node's tags, zone or weight while it runs. Returns once the change is in effect here.
+    /// Sets one of this node's [tags](Builder::tag), and returns once its own view has that. Each change is gossiped to all
+    /// members, so use [published state](crate::published) for what changes often.
+    ///
+    /// # Errors
+    /// If the node would have more than 16 tags, or the key or the value is too long. Nothing has changed then.
+    pub async fn set_tag(&self, key: impl Into<String>, value: impl Into<String>) -> Result<(), InvalidProfile> {
+        let key = key.into();
+        let value = value.into();
+        let set = move |profile: &mut Profile| {
+            profile.tags.retain(|(other, _)| *other != key);
+            profile.tags.push((key, value));
+        };
+        self.update_profile(set).await?;
+        self.host.newest_view().await;
+        Ok(())
+    }
+
+    /// Changes this node's tags, zone or weight while it runs. Returns once the change is in effect here. The tags may be in
+    /// any order, and changes of the name and the addresses are ignored.
     ///
     /// `change` runs on the gossip thread and must not block.
     ///

@@ -64,6 +64,7 @@ pub struct View {
 
 impl View {
     /// Takes a snapshot of `membership`.
+    #[doc(hidden)]
     pub fn of(membership: &Membership, placement: Placement, rings: &Arc<Rings>) -> Self {
         Self::after(None, membership, placement, rings)
     }
@@ -133,6 +134,7 @@ impl View {
 
     /// Whether this process knows that it still is the current process of its node. It does not after a stall, until a
     /// peer has answered it.
+    #[doc(hidden)]
     pub fn is_confirmed(&self) -> bool {
         self.confirmed
     }
@@ -156,6 +158,7 @@ impl View {
     }
 
     /// The ring with these members added. They replace members with the same id.
+    #[doc(hidden)]
     pub fn ring_with(&self, others: &[RingMember]) -> Arc<Ring> {
         let members = self.ring_members().iter().chain(others).cloned();
         let members: OrderedMap<NodeId, RingMember> = members.map(|member| (member.id, member)).collect();
@@ -178,6 +181,7 @@ impl View {
 
     /// The same snapshot with another fence.
     #[must_use]
+    #[doc(hidden)]
     pub fn with_fence(mut self, fence: u64) -> Self {
         self.fence = fence;
         self
@@ -277,6 +281,7 @@ impl View {
 
     /// Whether this process is a member, or may become one again: one that is down may come back, one that has left does
     /// not.
+    #[doc(hidden)]
     pub fn may_return(&self, process: Instance) -> bool {
         let member = self.member(process.node).filter(|member| member.state != State::Left);
         member.is_some_and(|member| member.record.instance() == process)
@@ -286,6 +291,7 @@ impl View {
     ///
     /// It is gone if this view says so, or if another process has replaced it since the view `before`. A process that
     /// neither view knows may be the next one of its name.
+    #[doc(hidden)]
     pub fn fate(&self, before: &Self, process: Instance) -> Option<State> {
         let member = self.member(process.node)?;
         if member.record.instance() == process {
@@ -304,6 +310,7 @@ impl View {
     }
 
     /// Whether this very process is listed as alive or suspected.
+    #[doc(hidden)]
     pub fn lists_as_present(&self, process: Instance) -> bool {
         let member = self.member(process.node);
         member.is_some_and(|member| member.record.instance() == process && member.state.is_present())
@@ -311,6 +318,7 @@ impl View {
 
     /// Whether a process has changed its address since the view `before`, in which it was at `peer`. If so, nothing
     /// arrives on its old connections.
+    #[doc(hidden)]
     pub fn has_moved(&self, before: &Self, peer: Peer, process_id: u64) -> bool {
         let found = |view: &Self| {
             let member = view.member(peer.id).filter(|member| member.record.process_id() == process_id);
@@ -348,6 +356,8 @@ impl View {
     /// The ring of the members that own keys. In majority mode, a member that is down stays on it until its lease has ended.
     /// A node that has just gained a majority without some voter has an empty ring for about 4 s, for the same reason.
     /// So has a node whose own lease has lapsed, until it has one again or loses its majority.
+    ///
+    /// The ring ignores which members have registered a service. For the owners of a service, use `Swimring::owners_of`.
     pub fn ring(&self) -> &Arc<Ring> {
         self.public_owners.ring(&self.rings, self.placement)
     }
@@ -370,19 +380,31 @@ impl View {
         self.routes_by_id(Some(OfferId::of(service))).owner(key).filter(|_| !self.is_suspended)
     }
 
+    /// The [owner](Self::owner_of) and its successors.
+    #[doc(hidden)]
+    pub fn owners_of(&self, service: &str, key: KeyHash, count: usize) -> Vec<NodeId> {
+        if self.is_suspended {
+            return Vec::new();
+        }
+        self.routes_by_id(Some(OfferId::of(service))).owners(key, count.min(self.members().count()))
+    }
+
     /// The process that gets a call for `key`, if the ring decides.
+    #[doc(hidden)]
     pub fn resolve(&self, key: KeyHash) -> Resolution {
         self.ring_routes().resolve(key)
     }
 
     /// The process of the node `id`, if a call for `key` may run there according to `scope`. [`Resolution::Gone`] if the
     /// node is not present, or is not one of those in `scope` any more.
+    #[doc(hidden)]
     pub fn resolve_at(&self, id: NodeId, key: KeyHash, scope: Scope) -> Resolution {
         self.ring_routes().resolve_at(id, key, scope)
     }
 
     /// The process of the node `id`, which another node has named as the owner of `key`. If that is this node, its own
     /// ring must agree.
+    #[doc(hidden)]
     pub fn named(&self, id: NodeId, key: KeyHash) -> Resolution {
         self.ring_routes().named(id, key)
     }
@@ -391,6 +413,7 @@ impl View {
     ///
     /// If the call is for the owner, and that is another node, returns that node and the member record that decides so:
     /// this node's own record if it takes no keys, otherwise the owner's.
+    #[doc(hidden)]
     pub fn ownership(&self, key: KeyHash, scope: Scope) -> Ownership {
         self.ring_routes().ownership(key, scope)
     }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
+use swimring_membership::ordered::sort;
 use swimring_membership::{Event, Instant, InvalidProfile, Member, Name, NodeId, Profile};
 use swimring_proto::eligibility::Reason;
 use swimring_proto::losses::Lost;
@@ -167,6 +168,11 @@ impl Host {
         self.0.gossip.published.changed.clone()
     }
 
+    /// Waits for a view of another version than this. `None` if the node ends first.
+    pub async fn view_after(&self, version: u64) -> Option<Arc<View>> {
+        self.wait_for(|view| view.version() != version).await
+    }
+
     pub async fn wait_for(&self, is_true: impl FnMut(&View) -> bool) -> Option<Arc<View>> {
         self.0.gossip.published.wait_for(is_true).await
     }
@@ -222,7 +228,11 @@ impl Host {
         change: impl FnOnce(&mut Profile) + Send + 'static,
     ) -> Result<(), InvalidProfile> {
         let (done, result) = oneshot::channel();
-        self.ask(ControlRequest::Profile(Box::new(change), done)).await;
+        let change_and_sort = |profile: &mut Profile| {
+            change(profile);
+            sort(&mut profile.tags);
+        };
+        self.ask(ControlRequest::Profile(Box::new(change_and_sort), done)).await;
         match result.await {
             Ok(Ok(changed)) => changed,
             Ok(Err(panic)) => resume_unwind(panic),

@@ -132,6 +132,16 @@ impl Builder {
         self.add(name, Entry::new(service).metered().everywhere())
     }
 
+    /// Lists this node among those that serve `name` on a transport of their own, so that [`Swimring::owners_of`] divides the
+    /// keys among just these members. `name` follows the rules of [`service`](Self::service). A call of that service fails.
+    ///
+    /// A program in which all members serve the same keys needs no role.
+    pub fn role(self, name: &str) -> Self {
+        let refuse =
+            async |_: Request| Err(ServiceError::from("this member serves that role on a transport of its own"));
+        self.add(name, Entry::new(handler(refuse)))
+    }
+
     pub(crate) fn add(mut self, name: &str, entry: Entry) -> Self {
         let replaced = self.host.services.insert(name.into(), entry);
         self.check_service_name(name, replaced.is_some())

@@ -31,6 +31,7 @@ mod old_copies;
 mod pair;
 mod panics;
 mod patches;
+mod peers;
 mod pool;
 mod random_faults;
 mod reasons;
