@@ -62,6 +62,7 @@
 //! |---|---|---|---|---|
 //! | [`ServiceOf`] | [`Builder::typed_service`] | [`Call`] | [`Swimring::service`] | [`CallError`] |
 //! | [`Actor`] | [`Builder::actors`] | [`Activation`] | [`Swimring::actors`] | [`ActorError`] |
+//! | [`Published`](published::Published) | | | [`Swimring::publish`], [`Swimring::watch_published`] | [`PublishError`](published::PublishError) |
 //! | [`MapOf`] | [`Builder::map`] | | [`Swimring::open`] | [`MapError`] |
 //! | [`Method`] | [`Builder::method`] | [`Turn`] | [`Map::call`] | [`MapError`] |
 //! | [`Effect`] | [`Builder::effect`] | [`Attempt`] | [`Turn::effect`] | |
@@ -116,6 +117,8 @@ pub mod proto;
 #[cfg(feature = "router")]
 #[cfg_attr(not(feature = "front"), allow(dead_code, reason = "only the front door needs all of it"))]
 mod proxying;
+#[cfg(feature = "library")]
+pub mod published;
 #[cfg(feature = "router")]
 pub mod router;
 #[cfg(feature = "admin")]

@@ -51,6 +51,8 @@ pub mod losses;
 pub mod majority;
 #[doc(hidden)]
 pub mod member_report;
+#[doc(hidden)]
+pub mod member_state;
 pub mod outbound_call;
 pub mod peers;
 pub mod publishing;

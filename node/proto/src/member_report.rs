@@ -399,6 +399,8 @@ pub struct MemoryUse {
     pub transfers: u64,
     /// The connections and buffers of Redis clients.
     pub clients: u64,
+    /// The state that it publishes, and that which it watches.
+    pub published: u64,
     /// Whether it has an eviction policy, and has recently needed room and found no value that the policy covers.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_nothing_to_evict: bool,
@@ -406,13 +408,14 @@ pub struct MemoryUse {
 
 impl MemoryUse {
     /// What the member counts, with the names that operators see.
-    pub fn parts(&self) -> [(&'static str, u64); 5] {
+    pub fn parts(&self) -> [(&'static str, u64); 6] {
         [
             ("values", self.values),
             ("tombstones", self.tombstones),
             ("logs", self.logs),
             ("transfers", self.transfers),
             ("clients", self.clients),
+            ("published", self.published),
         ]
     }
 }

@@ -55,6 +55,7 @@ use self::upkeep::run_upkeep;
 use crate::bodies::EndOnDrop;
 use crate::gossip::{Input, PublishedReason, ToDial};
 use crate::majority::MajorityState;
+use crate::member_state::MemberState;
 use crate::publisher::Published;
 use crate::service::{self, HandlerError, HandlerResult, Services};
 use crate::telemetry::event_log::EventLog;
@@ -184,6 +185,7 @@ pub struct Calls {
     /// `None` without the majority rule.
     pub majority: Option<Arc<MajorityState>>,
     pub long_streams: LongStreams,
+    member_state: Arc<MemberState>,
     pub requests: Arc<Requests>,
     tasks: Tasks,
     routing: Routing,
@@ -222,6 +224,7 @@ pub(crate) struct CallsStart {
     pub(crate) services: Services,
     pub(crate) requests: Arc<Requests>,
     pub(crate) long_streams: LongStreams,
+    pub(crate) member_state: Arc<MemberState>,
     pub(crate) connections: Connections,
     pub(crate) admission: Admission,
     pub(crate) rng: Rng,
@@ -237,6 +240,7 @@ impl Calls {
             body_bytes_max: start.admission.limits().body_bytes_max,
             majority: start.majority,
             long_streams: start.long_streams,
+            member_state: start.member_state,
             tasks: Tasks::on_current_runtime(),
             threads: CallerThreads::new(start.routing.published()),
             routing: start.routing,
@@ -284,6 +288,10 @@ impl Calls {
     /// Whether this node makes no more calls, because it leaves or has ended.
     pub(crate) fn is_leaving(&self) -> bool {
         self.tasks.is_leaving()
+    }
+
+    pub fn member_state(&self) -> &MemberState {
+        &self.member_state
     }
 
     /// Makes one call. It has exactly one outcome, by the deadline.

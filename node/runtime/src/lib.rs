@@ -38,6 +38,9 @@ pub mod losses;
 pub mod majority;
 #[doc(hidden)]
 #[cfg(unix)]
+pub mod member_state;
+#[doc(hidden)]
+#[cfg(unix)]
 pub mod options;
 #[cfg(unix)]
 mod ordered_mutex;

@@ -33,6 +33,7 @@ mod panics;
 mod patches;
 mod peers;
 mod pool;
+mod published;
 mod random_faults;
 mod reasons;
 mod receipts;

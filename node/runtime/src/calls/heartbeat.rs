@@ -24,19 +24,22 @@ fn test_port(calls: &Arc<Calls>, witnesses: &mut Witnesses) -> Heartbeat {
     let has_answered = |witness| calls.links.find(witness).is_some_and(|link| link.lock().take_answered());
     let (heartbeat, to_ping) = witnesses.beat(&calls.view(), overdue, has_answered);
     for witness in to_ping {
-        ping(calls, witness);
+        calls.ping(witness);
     }
     heartbeat
 }
 
-fn ping(calls: &Arc<Calls>, witness: Instance) {
-    let Some(link) = calls.links.find(witness).filter(|link| link.lock().is_connected()) else {
-        return calls.connect(witness);
-    };
-    let now = calls.clock.now();
-    link.queue(|link| link.ping(now));
-    let next_check = link.lock().next_check(now);
-    if let Some(next_check) = next_check {
-        calls.deadlines.check_by(next_check, witness, &link);
+impl Calls {
+    /// Asks a process for a sign of life. If none comes, the link looks for another way, or replaces its connection.
+    pub(crate) fn ping(self: &Arc<Self>, process: Instance) {
+        let Some(link) = self.links.find(process).filter(|link| link.lock().is_connected()) else {
+            return self.connect(process);
+        };
+        let now = self.clock.now();
+        link.queue(|link| link.ping(now));
+        let next_check = link.lock().next_check(now);
+        if let Some(next_check) = next_check {
+            self.deadlines.check_by(next_check, process, &link);
+        }
     }
 }

@@ -33,6 +33,7 @@ use crate::development::{self, ANY_PORT, Addresses, Registry};
 use crate::gossip::{self, GossipStart};
 use crate::log_event;
 use crate::majority::MajorityState;
+use crate::member_state;
 use crate::preparation::{Directories, Owner};
 use crate::service::{Entry, Services};
 use crate::spawning::spawn;
@@ -528,6 +529,9 @@ impl Prepared {
         )?;
         let peers = Peers::new(Class::Calls, peer, me.life, PeersConfig::calls(), rng.fork(1));
         let requests = Arc::default();
+        let member_state = Arc::default();
+        let mut stream_services = settings.stream_services;
+        stream_services.insert(member_state::SERVICE.into(), member_state::service(Arc::clone(&member_state), me.life));
         let calls = Calls::start(CallsStart {
             me,
             services: Services::new(settings.services, &clock, &requests),
@@ -540,7 +544,8 @@ impl Prepared {
             control: gossip.inbox.clone(),
             to_dial,
             published: gossip.published.clone(),
-            long_streams: LongStreams::new(settings.stream_services, gossip.published.clone()),
+            long_streams: LongStreams::new(stream_services, gossip.published.clone()),
+            member_state,
             connections: Connections::new(port, fingerprint, peers),
             admission: Admission::new(me, settings.limits),
             rng: rng.fork(2),

@@ -51,9 +51,9 @@ impl<W> Replica<W> {
     }
 
     /// Charges the budget with all that is not an entry. The buffers of clients have their own part of it.
-    pub(crate) fn follow_memory(&mut self, connection_bytes: usize, resident_bytes: Option<usize>) {
+    pub(crate) fn follow_memory(&mut self, node_bytes: usize, resident_bytes: Option<usize>) {
         self.follow_takeover_growth();
-        self.housekeeping.connection_bytes = connection_bytes;
+        self.housekeeping.node_bytes = node_bytes;
         let other_bytes = self.other_bytes();
         let entries = &mut self.stored.entries;
         entries.budget.follow(entries.sums.memory(), other_bytes, resident_bytes);
@@ -66,7 +66,7 @@ impl<W> Replica<W> {
     }
 
     fn other_bytes(&self) -> usize {
-        self.log_bytes() + self.transfer_bytes() + self.housekeeping.connection_bytes
+        self.log_bytes() + self.transfer_bytes() + self.housekeeping.node_bytes
     }
 
     /// The changes that wait for the disk or for replicas.

@@ -31,8 +31,8 @@ pub(super) struct Housekeeping {
     /// The writes at this key hash are those of a step that has its room already.
     admitted: Option<KeyHash>,
     refused_writes: u64,
-    /// At the last measurement.
-    pub(super) connection_bytes: usize,
+    /// The connections of clients and the published state, at the last measurement.
+    pub(super) node_bytes: usize,
     /// Until the budget has it.
     pub(super) next_takeover_growth: Option<f64>,
     draw_cursor: DrawCursor,

@@ -1,4 +1,4 @@
-//! Keeps the budget of a store up to date with what only its node knows: its clients, and the memory of its process.
+//! Keeps the budget of a store up to date with what only its node knows: its clients, its published state, and the memory of its process.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
@@ -79,8 +79,15 @@ impl Store {
         MemoryUse {
             resident: self.resident_bytes(),
             clients: (clients.connection_bytes() + clients.pool.taken()) as u64,
+            published: self.published_bytes() as u64,
             ..self.now().and_then(|now| self.with(|replica| replica.memory_use(now))).unwrap_or_default()
         }
+    }
+
+    /// The state that the node publishes or watches.
+    fn published_bytes(&self) -> usize {
+        let calls = self.0.node.get().and_then(|(calls, _)| calls.upgrade());
+        calls.map_or(0, |calls| calls.member_state().memory())
     }
 
     fn resident_bytes(&self) -> Option<u64> {
@@ -92,7 +99,8 @@ impl Store {
         held.measure_at = now + MEASURED_EVERY;
         let covers_process = replica.entries().budget.covers_process();
         let resident_bytes = if covers_process { self.resident_bytes() } else { None };
-        replica.follow_memory(self.0.clients.connection_bytes(), resident_bytes.map(|bytes| bytes as usize));
+        let node_bytes = self.0.clients.connection_bytes() + self.published_bytes();
+        replica.follow_memory(node_bytes, resident_bytes.map(|bytes| bytes as usize));
         self.0.clients.pool.note_spare(replica.entries().spare_memory());
         self.0.clients.pool.note_lasting_spare(replica.entries().lasting_spare_memory());
         if let Some((budget, resident)) = replica.entries().budget.bytes().zip(resident_bytes) {

@@ -107,7 +107,7 @@ table! {
     ENTRY_BYTES_LIMIT: Gauge = "swimring_entry_bytes_limit" in Bytes;
     /// Resident memory of the process.
     RESIDENT_BYTES: Gauge = "swimring_memory_resident_bytes" in Bytes, hidden;
-    /// Memory that the store has counted: for `values`, `tombstones`, `logs`, `transfers` and `clients`.
+    /// Memory that the store has counted: for `values`, `tombstones`, `logs`, `transfers`, `clients` and `published`.
     MEMORY_BYTES: Gauge = "swimring_memory_bytes" by (what) in Bytes, hidden;
     /// Memory budget of this node, if it has one.
     MEMORY_BUDGET: Gauge = "swimring_memory_budget_bytes" in Bytes, hidden;
