@@ -15,7 +15,7 @@ const GROUPS: [Group; 7] = [
     Group { heading: "Set up and run a node", commands: &["node", "init", "certs", "config"] },
     Group {
         heading: "Inspect the cluster",
-        commands: &["status", "check", "health", "members", "top", "events", "views", "ring", "bundle"],
+        commands: &["status", "check", "health", "members", "published", "top", "events", "views", "ring", "bundle"],
     },
     Group { heading: "Keys and data", commands: &["put", "get", "del", "keys", "lookup", "explain", "data"] },
     Group { heading: "Jobs and background work", commands: &["run", "jobs", "effects"] },

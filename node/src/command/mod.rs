@@ -35,6 +35,7 @@ mod local_node;
 mod maps;
 mod memory;
 mod node;
+mod published;
 mod run;
 mod screen;
 mod transfer;
@@ -290,6 +291,8 @@ enum Command {
     },
     /// List the members that a node knows
     Members(AdminArgs),
+    /// Show the state that the members' applications publish
+    Published(published::PublishedArgs),
     /// Show each node's share of the keys, or preview a rebalancing
     Ring {
         /// Show the shares without this member; can be repeated, or hold several, separated by commas
@@ -509,6 +512,7 @@ fn run(command: Command, unused: &[UnusedVariable]) -> Result<ExitCode, Failure>
         Command::Del { key, options } => admin::run(&options, &Request::Del(key)),
         Command::Keys { map: Some(map), options } => maps::keys(&options, &map),
         Command::Keys { options, .. } => admin::run(&options, &Request::Keys),
+        Command::Published(args) => published::run(&args),
         Command::Effects(args) => effects::run(&args),
         Command::Health(options) => admin::run(&options, &Request::Health),
         Command::Cordon { force, options } => admin::run(&options, &Request::Cordon { force }),

@@ -183,6 +183,7 @@ impl Admin {
         let transfers = embedded::without_transfers();
         let maps = maps::router(self.node.clone());
         let effects = super::effects::router(self.node.clone());
+        let published = super::published::router(self.node.clone());
         let work = work::router(self.node.clone()).merge(super::jobs::router(self.node.clone()));
         let overviews = Overviews::new(self.node.clone(), self.expect).of_admin();
         Router::new()
@@ -205,6 +206,7 @@ impl Admin {
             .merge(transfers)
             .merge(maps)
             .merge(effects)
+            .merge(published)
             .merge(work)
             .merge(overviews.clone().router())
             .merge(overviews.keys_router())

@@ -1,6 +1,6 @@
 //! Shows the keys and values of maps at the admin endpoint, for `swimring get --map` and `swimring keys --map`.
 
-mod json;
+pub(super) mod json;
 
 use std::collections::BTreeSet;
 

@@ -12,6 +12,7 @@ mod largest;
 pub mod local_host;
 mod maps;
 pub mod overview;
+mod published;
 pub mod readiness;
 #[cfg(feature = "runtime")]
 pub mod redis;

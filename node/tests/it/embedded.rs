@@ -8,6 +8,7 @@ use std::time::Duration;
 use axum::extract::Path;
 use axum::{Router, routing::post};
 use serde_json::{Value, json};
+use swimring::published::Published;
 use swimring::router::ServeError;
 use swimring::server::admin::AdminAddress;
 use swimring::{Activation, Builder, Effect, Encoding, Live, Map, Method, Preset, Store};
@@ -184,6 +185,43 @@ async fn many_keys_and_values_without_names_are_shown_and_a_taken_address_is_ref
     let refused = builder("b").start().await.unwrap_err().to_string();
     assert!(refused.contains(&socket), "{refused}");
     node.leave(Duration::from_secs(1)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_operator_sees_the_published_state_of_all_members() {
+    const SHARDS: Published<Vec<String>> = Published::new("shards");
+    let testbed = Testbed::new();
+    let socket = testbed.path_to("admin.sock");
+    let builder = |name| Builder::new(testbed.identity(name)).listen(([127, 0, 0, 1], 0).into());
+    let a = builder("a").admin_at(AdminAddress::Socket(socket.clone().into())).start().await.unwrap();
+    let b = builder("b").seed(a.gossip_address().to_string()).start().await.unwrap();
+    a.wait_for(|view| view.members().count() == 2).await;
+    a.publish(SHARDS, "traces/1", &Vec::new()).unwrap();
+    b.publish(SHARDS, "logs/a&b \x1b", &vec!["é".into()]).unwrap();
+    let output = |command: &[&str]| run(&[&["published"], command, &["--admin", &socket]].concat());
+    let entries = |command: &[&str]| {
+        let listing: Value = serde_json::from_slice(&output(&[command, &["--json"]].concat()).stdout).unwrap();
+        listing["entries"].clone()
+    };
+    let of_a = json!({ "member": "a", "name": "shards", "key": "traces/1", "value": [] });
+    let of_b = json!({ "member": "b", "name": "shards", "key": "logs/a&b \x1b", "value": ["é"] });
+    assert_eq!(entries(&[]), json!([of_a, of_b]));
+    assert_eq!(entries(&["shards", "--prefix", "logs/a&"]), json!([of_b]));
+    assert_eq!(entries(&["--member", "A"]), json!([of_a]));
+    assert_eq!(entries(&["shard"]), json!([]));
+    let table = text(&output(&[]).stdout);
+    assert!(table.contains("logs/a&b") && !table.contains('\x1b'), "{table}");
+    assert_eq!(output(&["--member", "c"]).status.code(), Some(2));
+
+    for node in [&a, &b] {
+        for key in 0..50 {
+            node.publish(SHARDS, &key.to_string(), &vec!["x".repeat(60_000)]).unwrap();
+        }
+    }
+    assert_eq!(output(&[]).status.code(), Some(1), "a listing that lacks a member says so");
+    assert!(output(&["--member", "b"]).status.success());
+    a.close().await;
+    b.close().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

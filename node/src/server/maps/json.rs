@@ -12,13 +12,13 @@ const ELEMENTS_MAX: usize = 1_000_000;
 const DEPTH_MAX: usize = 60;
 
 /// Fails with the reason if the bytes are no MessagePack, or above a limit.
-pub(super) fn of_message_pack(bytes: &[u8]) -> Result<Value, String> {
+pub(in crate::server) fn of_message_pack(bytes: &[u8]) -> Result<Value, String> {
     let mut deserializer = rmp_serde::Deserializer::from_read_ref(bytes);
     let element = Element { left: &Cell::new(ELEMENTS_MAX), depth: 0 };
     element.deserialize(&mut deserializer).map_err(|problem| problem.to_string())
 }
 
-pub(super) fn of_bytes(bytes: &[u8]) -> Value {
+pub(in crate::server) fn of_bytes(bytes: &[u8]) -> Value {
     let mut hex = String::with_capacity(2 * bytes.len());
     for byte in bytes {
         _ = write!(hex, "{byte:02x}");
