@@ -31,6 +31,8 @@
 //!
 //! One program can combine any of these parts:
 //!
+//! - **[Peers](Swimring::peers)** and their **[published state](published)** serve a program with its own transport: who is
+//!   there, what each member says about itself, and [who owns a key](Swimring::owners_of). `docs/peers.md` has an example with tonic.
 //! - **[Services](services)** run your async function at the owner of a key, as in the example above.
 //! - **[The router]** wraps an axum router, so that HTTP requests, WebSockets and gRPC calls run at that owner.
 //! - **[Values](values)** keep state such as a cart or a session in the cluster. They are replicated and move
@@ -210,6 +212,7 @@ pub mod rdb {
 #[doc = include_str!("../../docs/tutorial.md")]
 #[doc = include_str!("../../docs/consistency.md")]
 #[doc = include_str!("../../docs/library.md")]
+#[doc = include_str!("../../docs/peers.md")]
 #[doc = include_str!("../../docs/services.md")]
 #[doc = include_str!("../../docs/values.md")]
 #[doc = include_str!("../../docs/effects.md")]
