@@ -6,7 +6,8 @@ Needs Linux, Python 3.11, ip, and the compared servers. It creates its own netwo
     node/benches/failover.py target/release/swimring --rooms target/release/examples/rooms
 
 Each round has a new cluster, with its files in $TMPDIR. Clients send reads and writes in turn, at a fixed rate, and
-repeat a command until it succeeds. So a system gains nothing by failing quickly.
+repeat a command until it succeeds. So a system gains nothing by failing quickly. For shards, `run` and the lock in etcd,
+a command only waits until all tasks run.
 
 faults:
   kill            the process gets SIGKILL, and its host stays
@@ -41,8 +42,9 @@ from argparse import Namespace
 from collections.abc import Callable, Iterator, Sequence
 from typing import NamedTuple
 
+from failover_leases import LEASE_SYSTEMS
 from failover_load import GIVE_UP_AFTER, Load
-from failover_systems import SYSTEMS, System
+from failover_systems import REQUEST_SYSTEMS, System
 from harness.bridge import BridgedHost, bridged_hosts, isolate_process
 from harness.script import (
     argument_parser,
@@ -52,6 +54,8 @@ from harness.script import (
     run_benchmark,
 )
 
+SYSTEMS = REQUEST_SYSTEMS | LEASE_SYSTEMS
+EXAMPLES = {kind.example: name for name, kind in SYSTEMS.items() if kind.example}
 # Seconds of load before the fault. They vary, so that the fault meets the timers of the servers in any phase.
 WARM_UP = (0.5, 1.5)
 # Seconds of load after the fault. It continues beyond them while a command is slow.
@@ -186,6 +190,8 @@ def measure_system(name: str, arguments: Namespace) -> list[str]:
     notes = [f"- **{name}**: {kind([], arguments).version()}; {kind.settings}."]
     for nodes in arguments.nodes if kind.is_resizable else [3]:
         for fault in arguments.faults:
+            if kind.faults and fault not in kind.faults:
+                continue
             rounds = []
             for _ in range(arguments.rounds):
                 with bridged_hosts(nodes) as hosts, contextlib.closing(kind(hosts, arguments)) as system:
@@ -217,12 +223,12 @@ def list_of(parse: Callable[[str], object]) -> Callable[[str], object]:
 
 def parse_arguments() -> Namespace:
     parser = argument_parser(__doc__)
-    parser.add_argument(
-        "--rooms", type=os.path.abspath, help="the path of the example `rooms`, for the system `router`"
-    )
+    for example, name in EXAMPLES.items():
+        meaning = f"the path of the example `{example}`, for the system `{name}`"
+        parser.add_argument(f"--{example}", type=os.path.abspath, help=meaning)
     for flag, parse, default, meaning in [
-        ("--systems", list_of(system_name), ",".join(SYSTEMS), "the first two are modes of Swimring"),
-        ("--nodes", list_of(number_in(3, 254)), "3,5", "cluster sizes for those two; the others have 3 nodes"),
+        ("--systems", list_of(system_name), ",".join(SYSTEMS), "the first two are the values of Swimring in each mode"),
+        ("--nodes", list_of(number_in(3, 254)), "3,5", "cluster sizes of Swimring; the router and the peers have 3"),
         ("--faults", list_of(fault_name), "kill,vanish", "see above"),
         ("--rounds", number_in(1, 1_000), "3", "for each row"),
         ("--rate", number_in(1, 5_000), "100", "commands a second, of all clients together"),
@@ -234,9 +240,10 @@ def parse_arguments() -> Namespace:
 def main() -> None:
     arguments = parse_arguments()
     names = arguments.systems
-    if "router" in names and not (arguments.rooms and os.path.isfile(arguments.rooms)):
-        print("skipping the router: build the example `rooms`, and pass its path with --rooms", file=sys.stderr)
-        names = [name for name in names if name != "router"]
+    for example, user in EXAMPLES.items():
+        if user in names and not os.path.isfile(getattr(arguments, example) or ""):
+            print(f"skipping {user}: build the example `{example}`, and pass its path with --{example}", file=sys.stderr)
+            names = [name for name in names if name != user]
     require("ip", arguments.program, *(program for name in names for program in SYSTEMS[name].needs))
     raise_open_files_limit()
     isolate_process()

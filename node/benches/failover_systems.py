@@ -35,6 +35,10 @@ class System(abc.ABC):
     settings: str
     # The programs that have to be installed.
     needs: tuple[str, ...] = ()
+    # The example that it runs, whose path is the argument of that name.
+    example: str | None = None
+    # The only faults whose cost it can measure. None: all.
+    faults: tuple[str, ...] | None = None
     stores_values = True
     # Whether --nodes applies. The other systems run on three hosts.
     is_resizable = False
@@ -212,6 +216,7 @@ class Rooms(Cluster):
 
 class Router(Swimring):
     settings = "default settings; HTTP; a random instance fails"
+    example = "rooms"
     stores_values = False
     is_resizable = False
 
@@ -268,7 +273,7 @@ class NginxSystem(System):
         return RoomsClient(host, self.proxy_port)
 
 
-SYSTEMS: dict[str, type[System]] = {
+REQUEST_SYSTEMS: dict[str, type[System]] = {
     "default": Swimring,
     "majority": SwimringMajority,
     "etcd": EtcdSystem,

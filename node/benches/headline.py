@@ -6,10 +6,11 @@ the median of rounds in which the contenders take turns. A ratio is the median o
 
 With `--built DIR`, the programs are DIR/current/PROGRAM and DIR/RELEASE/PROGRAM, as a normal run leaves them in
 target/headline. PROGRAM is the benchmark `router` for that part, `forward` for calls, and `swimring` for all others.
+The part `leases` also needs the example `workers`.
 
 Needs Linux and an otherwise idle machine. On Debian, install the peers and tools with:
 
-    apt-get install nginx wrk nghttp2-client redis-server redis-sentinel etcd-server iproute2 nftables
+    apt-get install nginx wrk nghttp2-client redis-server redis-sentinel etcd-server etcd-client iproute2 nftables
 """
 
 import argparse
@@ -120,7 +121,7 @@ def main() -> None:
     parts = {name: PARTS[name] for name in arguments.only}
     require(*sorted({program for part in parts.values() for program in part.needs}))
     builds = {}
-    for program in sorted({part.program for part in parts.values()}):
+    for program in sorted({program for part in parts.values() for program in [part.program, *part.examples]}):
         if arguments.built:
             builds[program] = find_builds(program, release, arguments.built)
         else:

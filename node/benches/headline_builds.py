@@ -15,6 +15,7 @@ CURRENT = "current"
 # One build for each, so that the features of the benchmarks do not change the command.
 CARGO_ARGUMENTS = {
     "swimring": ["-p", "swimring", "--bin", "swimring"],
+    "workers": ["-p", "swimring", "--example", "workers"],
     "router": ["-p", "swimring-benches", "--features", "peers", "--bench", "router"],
     "forward": ["-p", "swimring-benches", "--features", "peers", "--bench", "forward"],
 }

@@ -119,6 +119,7 @@ FAULTS = {"kill": "process killed", "vanish": "host vanishes"}
 
 def failover_seconds(program: Path, system: str, fault: str, column: str) -> float:
     options = ["--systems", system, "--faults", fault, "--nodes", "3", "--rounds", "1"]
+    options += ["--workers", str(program.with_name("workers"))]
     report = output_of(HERE / "failover.py", program, *options)
     [(longest, disrupted)] = re.findall(rf"\| {fault} +\| ([\d.]+) s +\| [\d.]+ s +\| ([\d.]+) s", report)
     return float({"longest wait": longest, "disrupted for": disrupted}[column])
@@ -131,6 +132,19 @@ def measure_failover(builds: list[Build]) -> Iterator[Sample]:
             for build in builds:
                 yield Sample(figure, build.name, failover_seconds(build.path, mode.system, fault, mode.column))
             yield Sample(figure, PEER, failover_seconds(builds[0].path, mode.system_of_peer, fault, mode.column))
+
+
+LEASE_USES = {"front": "Front door", "shards": "Shards", "run": "`swimring run`"}
+
+
+def measure_leases(builds: list[Build]) -> Iterator[Sample]:
+    for fault, event in FAULTS.items():
+        of_lock = failover_seconds(builds[0].path, "etcd-lock", fault, "longest wait")
+        for system, use in LEASE_USES.items():
+            figure = Figure(f"{use}, {event}: longest wait, s", "a lock in etcd", is_cost=True)
+            for build in builds:
+                yield Sample(figure, build.name, failover_seconds(build.path, system, fault, "longest wait"))
+            yield Sample(figure, PEER, of_lock)
 
 
 def measure_rebalancing(builds: list[Build]) -> Iterator[Sample]:
@@ -238,12 +252,15 @@ class Part(NamedTuple):
     rounds: int
     needs: list[str]
     program: str = "swimring"
+    # Further programs, which it finds beside that one.
+    examples: tuple[str, ...] = ()
 
 
 PARTS = {
     "router": Part(measure_router, rounds=3, needs=["nginx", "wrk", "h2load"], program="router"),
     "calls": Part(measure_calls, rounds=7, needs=[], program="forward"),
     "failover": Part(measure_failover, rounds=3, needs=["ip", "redis-server", "redis-sentinel", "etcd"]),
+    "leases": Part(measure_leases, rounds=3, needs=["ip", "nginx", "etcd", "etcdctl"], examples=("workers",)),
     "rebalancing": Part(measure_rebalancing, rounds=1, needs=["unshare", "ip", "tc", "nft"]),
     "redis": Part(measure_redis, rounds=5, needs=["redis-server", "redis-benchmark"]),
     "lone": Part(measure_lone_requests, rounds=3, needs=["unshare", "ip", "redis-server", "redis-benchmark"]),
