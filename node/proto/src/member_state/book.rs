@@ -1,6 +1,7 @@
 //! The state that this node publishes. Its changes are numbered, so a subscriber costs only a [`Cursor`], however slow it is.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 use std::sync::Arc;
 
 use swimring_membership::codec::Blob;
@@ -33,6 +34,8 @@ type Version = u64;
 #[derive(Debug)]
 struct Entry {
     version: Version,
+    /// Since when the key has had a value without a break.
+    created: Version,
     /// `None`: a tombstone.
     value: Option<Vec<u8>>,
 }
@@ -54,20 +57,19 @@ pub struct Book {
 #[derive(Debug)]
 pub struct Cursor {
     prefix: String,
-    /// It has all changes up to this version.
-    sent: Version,
-    /// The latest version when its last snapshot began. It needs no earlier tombstone. `None` before the first one.
-    snapshot_at: Option<Version>,
-    is_in_snapshot: bool,
+    /// It has all changes up to this version, or gets them with its snapshot. `None` before the first one.
+    sent: Option<Version>,
+    /// The path with which its snapshot continues.
+    snapshot_from: Option<Arc<str>>,
     is_behind: bool,
 }
 
 impl Cursor {
     pub fn new(prefix: String) -> Self {
-        Self { prefix, sent: 0, snapshot_at: None, is_in_snapshot: false, is_behind: false }
+        Self { prefix, sent: None, snapshot_from: None, is_behind: false }
     }
 
-    /// Whether the last batch was full, and has left changes for the next one.
+    /// Whether the last batch may have left something for the next one.
     pub fn is_behind(&self) -> bool {
         self.is_behind
     }
@@ -119,8 +121,10 @@ impl Book {
     }
 
     fn write(&mut self, path: &str, value: Option<&[u8]>) {
-        self.erase(path);
         self.latest += 1;
+        let existing = self.entries.get(path).filter(|entry| entry.value.is_some());
+        let created = existing.map_or(self.latest, |entry| entry.created);
+        self.erase(path);
         if value.is_some() {
             self.value_bytes += memory_of(path, value);
         } else {
@@ -129,12 +133,12 @@ impl Book {
         }
         let path: Arc<str> = path.into();
         self.by_version.insert(self.latest, Arc::clone(&path));
-        self.entries.insert(path, Entry { version: self.latest, value: value.map(Vec::from) });
+        self.entries.insert(path, Entry { version: self.latest, created, value: value.map(Vec::from) });
         debug_assert_eq!(self.entries.len(), self.by_version.len());
     }
 
     fn erase(&mut self, path: &str) {
-        let Some(Entry { version, value }) = self.entries.remove(path) else { return };
+        let Some(Entry { version, value, .. }) = self.entries.remove(path) else { return };
         self.by_version.remove(&version);
         if self.tombstones.remove(&version) {
             self.tombstone_bytes -= memory_of(path, None);
@@ -153,36 +157,60 @@ impl Book {
         }
     }
 
-    /// What a subscriber needs next: the present value of each key that has changed, the oldest change first.
+    /// What a subscriber needs next. A snapshot always comes to its end, even if the next one has to follow at once.
     pub fn next_batch(&self, cursor: &mut Cursor) -> Option<Batch> {
-        let mut batch = Batch::default();
-        let snapshot_at = match cursor.snapshot_at {
-            Some(snapshot_at) if self.forgotten <= cursor.sent.max(snapshot_at) => snapshot_at,
+        let batch = match (cursor.sent, cursor.snapshot_from.take()) {
+            (Some(began), Some(from)) => self.part_of_snapshot(cursor, began, &from),
+            (Some(sent), None) if self.forgotten <= sent => self.changes_after(cursor, sent),
             _ => {
-                batch.begins_snapshot = true;
-                cursor.sent = 0;
-                cursor.is_in_snapshot = true;
-                *cursor.snapshot_at.insert(self.latest)
+                cursor.sent = Some(self.latest);
+                let from = cursor.prefix.clone();
+                Batch { begins_snapshot: true, ..self.part_of_snapshot(cursor, self.latest, &from) }
             }
         };
+        cursor.is_behind = cursor.snapshot_from.is_some() || cursor.sent < Some(self.latest);
+        (batch != Batch::default()).then_some(batch)
+    }
+
+    /// The present values of the keys that have existed since `began`. With newer keys, it could continue for ever.
+    fn part_of_snapshot(&self, cursor: &mut Cursor, began: Version, from: &str) -> Batch {
+        let mut batch = Batch::default();
         let mut bytes = 0;
-        for (&version, path) in self.by_version.range(cursor.sent + 1..) {
+        for (path, entry) in self.entries.range::<str, _>((Bound::Included(from), Bound::Unbounded)) {
+            let Some(key) = path.strip_prefix(&cursor.prefix) else { break };
             if bytes >= BATCH_BYTES {
-                cursor.is_behind = true;
-                return Some(batch);
+                cursor.snapshot_from = Some(Arc::clone(path));
+                return batch;
             }
-            cursor.sent = version;
-            let value = &self.entries[path].value;
-            if let Some(key) = path.strip_prefix(&cursor.prefix)
-                && (value.is_some() || version > snapshot_at)
-            {
-                bytes += memory_of(key, value.as_deref());
-                batch.changes.push((key.into(), value.clone().map(Blob)));
+            if entry.value.is_some() && entry.created <= began {
+                bytes += batch.add(key, entry.value.as_deref());
             }
         }
-        cursor.sent = self.latest;
-        cursor.is_behind = false;
-        batch.ends_snapshot = std::mem::take(&mut cursor.is_in_snapshot);
-        (batch != Batch::default()).then_some(batch)
+        Batch { ends_snapshot: true, ..batch }
+    }
+
+    /// The present value of each key that has changed, the oldest change first.
+    fn changes_after(&self, cursor: &mut Cursor, sent: Version) -> Batch {
+        let mut batch = Batch::default();
+        let mut bytes = 0;
+        for (&version, path) in self.by_version.range(sent + 1..) {
+            if bytes >= BATCH_BYTES {
+                return batch;
+            }
+            cursor.sent = Some(version);
+            if let Some(key) = path.strip_prefix(&cursor.prefix) {
+                bytes += batch.add(key, self.entries[path].value.as_deref());
+            }
+        }
+        debug_assert_eq!(cursor.sent, Some(self.latest), "the latest change is never forgotten");
+        batch
+    }
+}
+
+impl Batch {
+    /// Returns what the change counts.
+    fn add(&mut self, key: &str, value: Option<&[u8]>) -> usize {
+        self.changes.push((key.into(), value.map(|value| Blob(value.into()))));
+        memory_of(key, value)
     }
 }

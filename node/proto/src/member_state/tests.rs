@@ -130,6 +130,24 @@ fn a_subscriber_that_has_missed_a_forgotten_removal_gets_a_snapshot_and_its_read
 }
 
 #[test]
+fn a_watcher_advances_although_tombstones_are_forgotten_during_each_snapshot() {
+    let mut pair = Pair::new();
+    for key in ["a", "b", "c", "d"] {
+        pair.book.set("s", key, &[0; VALUE_BYTES_MAX]).unwrap();
+    }
+    for round in 0..20 {
+        pair.book.set("s", "marker", &[round]).unwrap();
+        pair.book.set("s", &format!("new {round:02}"), &[0; VALUE_BYTES_MAX]).unwrap();
+        pair.book.remove("s", &format!("new {:02}", round.wrapping_sub(2)));
+        churn(&mut pair.book);
+        pair.send();
+    }
+    while pair.read().is_some() {}
+    assert!(pair.read["marker"][0] >= 10);
+    assert_eq!(pair.mirror.awaited().count(), 0);
+}
+
+#[test]
 fn keys_that_come_and_go_cost_a_slow_reader_and_their_author_no_lasting_memory() {
     let mut pair = Pair::new();
     for number in 0..20_000 {
