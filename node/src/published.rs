@@ -12,7 +12,7 @@
 //! async fn example(node: Swimring) -> Result<(), PublishError> {
 //!     node.publish(SHARD_SIZES, "logs/7", &1_000)?;
 //!
-//!     let mut sizes = node.watch_published(SHARD_SIZES, "logs/");
+//!     let mut sizes = node.watch_published(SHARD_SIZES, "logs/")?;
 //!     while let Some(change) = sizes.next().await {
 //!         println!("{} has {:?} for {}", change.peer.name(), change.value, change.key);
 //!     }
@@ -86,7 +86,14 @@ impl Swimring {
     /// of that member's keys as removed. It never lags: a slow reader skips to the latest value of each key.
     ///
     /// Each watch keeps a copy of what it selects, and a stream to each member, until it is dropped. So share one among your tasks.
-    pub fn watch_published<V: DeserializeOwned + 'static>(&self, state: Published<V>, prefix: &str) -> Watch<V> {
+    ///
+    /// # Errors
+    /// If this node has 128 watches already.
+    pub fn watch_published<V: DeserializeOwned>(
+        &self,
+        state: Published<V>,
+        prefix: &str,
+    ) -> Result<Watch<V>, PublishError> {
         Watch::new(&self.host, state.name, prefix)
     }
 }

@@ -22,6 +22,8 @@ pub const KEY_BYTES_MAX: usize = 512;
 pub const VALUE_BYTES_MAX: usize = 64 << 10;
 /// The most state of one member, under all names. A watcher of 256 such members takes a gigabyte.
 pub const STATE_BYTES_MAX: usize = 4 << 20;
+/// The most watches of one application. Each has a stream to each member, with its heartbeats.
+pub const WATCHES_MAX: usize = 128;
 /// What an entry counts besides its key and value: its places in the trees, and its allocations.
 const ENTRY_BYTES: usize = 160;
 /// No further entry is added to a batch of this size.

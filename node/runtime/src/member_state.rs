@@ -1,11 +1,12 @@
 //! Carries the state that members publish, on long streams. `swimring_proto::member_state` decides what is sent and reported.
 
+use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use swimring_proto::member_state::{Batch, Book, PublishError};
-use tokio::sync::Notify;
+use swimring_proto::member_state::{Batch, Book, PublishError, WATCHES_MAX};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio_util::codec::LengthDelimitedCodec;
 
 pub(crate) use self::serving::service;
@@ -21,11 +22,19 @@ pub(crate) const SERVICE: &str = "swimring.state";
 const HEARTBEAT_EVERY: Duration = Duration::from_secs(4);
 
 /// What a node publishes, and the memory of what it watches.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct MemberState {
     book: Lock<Book>,
     changed: Notify,
     mirrored_bytes: AtomicUsize,
+    watches: Arc<Semaphore>,
+}
+
+impl Default for MemberState {
+    fn default() -> Self {
+        let watches = Arc::new(Semaphore::new(WATCHES_MAX));
+        Self { book: Lock::default(), changed: Notify::new(), mirrored_bytes: AtomicUsize::new(0), watches }
+    }
 }
 
 impl MemberState {
@@ -45,6 +54,11 @@ impl MemberState {
             self.changed.notify_waiters();
         }
         has_changed
+    }
+
+    /// For a watch of the application. Those of operators end within seconds, and need none.
+    pub fn permit_for_watch(&self) -> Result<OwnedSemaphorePermit, PublishError> {
+        Arc::clone(&self.watches).try_acquire_owned().map_err(|_| PublishError::TooManyWatches)
     }
 
     /// The bytes of this node's own state, and of the copies that its watches keep.

@@ -12,12 +12,13 @@ use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, Stream};
 use serde::de::DeserializeOwned;
 use swimring_membership::Member;
-use swimring_proto::member_state::{Mirror, MirroredChange, path_of};
+use swimring_proto::member_state::{Mirror, MirroredChange, PublishError, path_of};
 use swimring_runtime::host::Host;
 use swimring_runtime::lock::Lock;
 use swimring_runtime::log_event;
 use swimring_runtime::member_state::StateWatch;
 use swimring_runtime::typed::format::Format;
+use tokio::sync::OwnedSemaphorePermit;
 
 use crate::cluster::Peer;
 
@@ -43,12 +44,14 @@ pub struct Watch<V> {
     /// For `poll_next`. The lock only makes the watch `Sync`.
     awaited: Lock<Option<BoxFuture<'static, Option<MirroredChange>>>>,
     has_warned: AtomicBool,
+    _permit: OwnedSemaphorePermit,
     value: PhantomData<fn() -> V>,
 }
 
 impl<V: DeserializeOwned> Watch<V> {
-    pub(super) fn new(host: &Host, name: &'static str, prefix: &str) -> Self {
-        Self {
+    pub(super) fn new(host: &Host, name: &'static str, prefix: &str) -> Result<Self, PublishError> {
+        Ok(Self {
+            _permit: host.calls().member_state().permit_for_watch()?,
             host: host.clone(),
             name,
             prefix: prefix.into(),
@@ -56,7 +59,7 @@ impl<V: DeserializeOwned> Watch<V> {
             awaited: Lock::default(),
             has_warned: AtomicBool::new(false),
             value: PhantomData,
-        }
+        })
     }
 
     /// Waits for the next change. Returns `None` once the node has ended. It is cancel-safe.

@@ -44,7 +44,7 @@ fn a_watch_reports_the_present_entries_of_its_prefix_and_then_their_changes() {
             node.publish(SIZES, "traces/1", &2).unwrap();
             node.publish(TEXTS, "logs/1", &"of another name".into()).unwrap();
         }
-        let mut watch = nodes[0].watch_published(SIZES, "logs/");
+        let mut watch = nodes[0].watch_published(SIZES, "logs/").unwrap();
         assert_eq!(changes_in(&mut watch).await, ["n0 logs/1=1", "n1 logs/1=1", "n2 logs/1=1"]);
 
         nodes[1].publish(SIZES, "logs/1", &1).unwrap();
@@ -70,7 +70,7 @@ fn a_watch_reports_the_present_entries_of_its_prefix_and_then_their_changes() {
 fn state_stays_current_after_a_long_time_without_changes() {
     crate::seeds([0]).run(async |sim| {
         let nodes = sim.start(2, plain).await;
-        let mut watch = nodes[0].watch_published(SIZES, "");
+        let mut watch = nodes[0].watch_published(SIZES, "").unwrap();
         sleep(900 * SECOND).await;
         nodes[1].publish(SIZES, "", &1).unwrap();
         assert!(timeout(Duration::from_millis(20), watch.next()).await.is_ok());
@@ -82,7 +82,7 @@ fn state_takes_a_detour_around_a_blocked_port() {
     for (from, to) in [(0, 1), (1, 0)] {
         crate::seeds([0]).run(async |sim| {
             let nodes = sim.start(5, plain).await;
-            let mut watch = nodes[0].watch_published(SIZES, "");
+            let mut watch = nodes[0].watch_published(SIZES, "").unwrap();
             watch.entries().await;
             sim.cut_calls_one_way(from, to);
             for value in 0..3 {
@@ -104,8 +104,19 @@ fn the_entries_of_a_joiner_lack_no_member_even_if_none_is_ready() {
         }
         sleep(10 * SECOND).await;
         let joiner = sim.launch(1, |_, builder| builder.not_ready()).await.remove(0);
-        let watch = joiner.watch_published(SIZES, "");
+        let watch = joiner.watch_published(SIZES, "").unwrap();
         assert_eq!(timeout(2 * SECOND, watch.entries()).await.unwrap().unwrap().len(), 3 * 1_800);
+    });
+}
+
+#[test]
+fn a_node_refuses_a_watch_beyond_its_limit_until_one_has_ended() {
+    crate::seeds([0]).run(async |sim| {
+        let node = sim.start(1, plain).await.remove(0);
+        let mut watches = Vec::from_iter((0..128).map(|_| node.watch_published(SIZES, "").unwrap()));
+        assert_eq!(node.watch_published(SIZES, "").err(), Some(PublishError::TooManyWatches));
+        watches.pop();
+        assert!(node.watch_published(SIZES, "").is_ok());
     });
 }
 
@@ -113,7 +124,7 @@ fn the_entries_of_a_joiner_lack_no_member_even_if_none_is_ready() {
 fn a_value_of_another_type_counts_as_absent() {
     crate::seeds([0]).run(async |sim| {
         let nodes = sim.start(2, plain).await;
-        let mut watch = nodes[0].watch_published(SIZES, "");
+        let mut watch = nodes[0].watch_published(SIZES, "").unwrap();
         nodes[1].publish(SIZES, "a", &1).unwrap();
         assert_eq!(changes_in(&mut watch).await, ["n1 a=1"]);
         nodes[1].publish(Published::<String>::new("sizes"), "a", &"large".into()).unwrap();
@@ -126,7 +137,7 @@ fn a_member_of_an_earlier_release_has_no_state_and_hears_of_a_hand_over() {
     crate::seeds([0]).run(async |sim| {
         let nodes = sim.start_for("plan 2 first=n0 ; nodes 2 ; nodes 1 release=0.1.6", |builder| builder.start()).await;
         nodes[1].publish(SIZES, "a", &1).unwrap();
-        let watch = nodes[0].watch_published(SIZES, "");
+        let watch = nodes[0].watch_published(SIZES, "").unwrap();
         assert_eq!(timeout(SECOND, watch.entries()).await.unwrap().unwrap().len(), 1);
         nodes[0].hand_over().await;
         assert!(!nodes[2].peer(nodes[0].id()).unwrap().is_ready());
@@ -140,7 +151,7 @@ fn state_takes_memory_only_at_its_author_and_its_watchers_and_counts_in_their_bu
         let text = "x".repeat(60_000);
         let refusal = (0..100).find_map(|key| sim.node(1).publish(TEXTS, &key.to_string(), &text).err());
         assert_eq!(refusal, Some(PublishError::Full));
-        let mut watch = sim.node(0).watch_published(TEXTS, "");
+        let mut watch = sim.node(0).watch_published(TEXTS, "").unwrap();
         while timeout(SECOND, watch.next()).await.is_ok() {}
         sleep(10 * SECOND).await;
         let uses = || [0, 1, 2].map(|number| stores.of(number).memory_use());
@@ -193,7 +204,7 @@ impl Programs {
     }
 
     async fn read_sizes(self, node: Swimring, pause: Duration) {
-        let mut watch = node.watch_published(SIZES, "");
+        let mut watch = node.watch_published(SIZES, "").expect("it is the only watch");
         while let Some(Change { peer, key, value, .. }) = StreamExt::next(&mut watch).await {
             let before = self.change(&node, |Knowledge { sizes, .. }| match value {
                 Some(value) => sizes.insert((peer.id(), key), value),

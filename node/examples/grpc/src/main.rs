@@ -14,7 +14,7 @@ use counter::counter_client::CounterClient;
 use counter::counter_server::{Counter, CounterServer};
 use counter::{Count, Everything, Hit};
 use swimring::cluster::{Peer, PeerChange};
-use swimring::published::{Published, Watch};
+use swimring::published::{PublishError, Published, Watch};
 use swimring::{Builder, Swimring};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
@@ -34,7 +34,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let mut terminate = signal(SignalKind::terminate())?;
 
     let node = Builder::from_env()?.role(ROLE).tag("grpc", address.port().to_string()).not_ready().start().await?;
-    let service = CounterServer::new(Instance::new(&node));
+    let service = CounterServer::new(Instance::new(&node)?);
     let (stop, stopped) = oneshot::channel::<()>();
     let serving = Server::builder().serve_with_incoming_shutdown(service, incoming, async { _ = stopped.await });
     let server = tokio::spawn(serving);
@@ -68,10 +68,19 @@ struct Counts {
 }
 
 impl Instance {
-    fn new(node: &Swimring) -> Self {
+    fn new(node: &Swimring) -> Result<Self, PublishError> {
         let channels = Channels::default();
         tokio::spawn(channels.clone().close_unused(node.clone()));
-        Self { node: node.clone(), channels, counts: Mutex::default(), totals: node.watch_published(HITS, "") }
+        Ok(Self { node: node.clone(), channels, counts: Mutex::default(), totals: node.watch_published(HITS, "")? })
+    }
+
+    async fn owner_of(&self, key: &str) -> Peer {
+        loop {
+            match self.node.owners_of(ROLE, key.as_bytes(), 1).pop() {
+                Some(owner) => return owner,
+                None => sleep(RETRY_AFTER).await,
+            }
+        }
     }
 
     fn count_here(&self, key: String) -> Result<Response<Count>, Status> {

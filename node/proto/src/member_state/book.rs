@@ -6,12 +6,12 @@ use std::sync::Arc;
 
 use swimring_membership::codec::Blob;
 
-use super::{BATCH_BYTES, Batch, ENTRY_BYTES, KEY_BYTES_MAX, STATE_BYTES_MAX, VALUE_BYTES_MAX, path_of};
+use super::{BATCH_BYTES, Batch, ENTRY_BYTES, KEY_BYTES_MAX, STATE_BYTES_MAX, VALUE_BYTES_MAX, WATCHES_MAX, path_of};
 
 /// The memory for tombstones. A subscriber that has missed a forgotten one gets a new snapshot.
 const TOMBSTONE_BYTES_MAX: usize = 256 << 10;
 
-/// Why a value was not published. The node's state is unchanged.
+/// Why a value was not published, or a watch has not begun. Nothing has changed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum PublishError {
@@ -24,6 +24,9 @@ pub enum PublishError {
     /// The node would publish more than 4 MiB under all names together. Each entry counts 160 bytes besides its name, key and value.
     #[error("this node would publish more than 4 MiB: remove some keys, or keep the data in a map")]
     Full,
+    /// The node has 128 watches.
+    #[error("this node has {WATCHES_MAX} watches of published state: share one with a shorter prefix")]
+    TooManyWatches,
     /// The value cannot be encoded, or its type cannot read it again.
     #[error("{0}")]
     Unencodable(String),
