@@ -7,7 +7,7 @@
 //!   forwards it to the owner.
 //!
 //! Each of your servers starts a node and registers its services. With `SWIMRING_DEV=1`, the instances on your machine
-//! [form a cluster](Builder::dev). [`Builder::from_env`] lists the variables for production.
+//! [form a cluster](Builder::dev). In production, [`Builder::from_env`] reads a token and seeds, as `docs/embedded.md` shows.
 //!
 //! ```no_run
 //! use swimring::{Builder, Call, ServiceOf};

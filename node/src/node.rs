@@ -61,7 +61,7 @@ impl Swimring {
     }
 
     /// Whether this node has joined its cluster and owns keys. In [majority mode](Builder::majority), it is false before other
-    /// members take these keys over, so ask before each request that arrives on a transport of your own.
+    /// members take these keys over, so ask before each request on a transport of your own that must not run beside its next owner.
     pub fn is_ready(&self) -> bool {
         self.host.is_ready()
     }
@@ -109,7 +109,7 @@ impl Swimring {
     ///
     /// The node can still make calls, and its peers see it [as leaving](crate::cluster::Peer::is_leaving). It waits for up to 5 s
     /// for a member that does not answer. If it has values, it also waits until other members have them, for as long as data
-    /// moves. The only member of a cluster keeps its keys, because no other could serve them.
+    /// moves. A node keeps its keys only if all other members have left, or it has never had one.
     ///
     /// Returns false if progress has stopped while values were left.
     pub async fn hand_over(&self) -> bool {
@@ -331,15 +331,20 @@ impl Swimring {
     /// The first `count` owners of `key` among the ready members that have [registered](Builder::role) `service`: the owner,
     /// and then its successors, in different zones as far as possible. If no member has registered it, all members count.
     ///
-    /// The list is shorter if fewer members are ready. It is empty while this node is still joining, and in
-    /// [majority mode](Builder::majority) while it has no lease. There, a member that is down stays in it until its lease has ended.
+    /// The list is shorter if fewer members are ready, and empty until this node has joined: wait for a moment, and ask again.
+    /// Views differ briefly after each change, so **never forward a request that was forwarded to you**.
+    ///
+    /// In [majority mode](Builder::majority), the list is also empty while this node has no majority, or would name itself without
+    /// a lease. A member that is down stays in it until its lease has ended.
     pub fn owners_of(&self, service: &str, key: &[u8], count: usize) -> Vec<Peer> {
         let view = self.view();
-        if !view.knows_members() {
+        let owners = view.owners_of(service, self.hash(key), count);
+        let lacks_lease = owners.contains(&self.id()) && !self.has_lease(&view);
+        if !view.knows_members() || !self.has_majority() || lacks_lease {
             return Vec::new();
         }
-        let owners = view.owners_of(service, self.hash(key), count).into_iter().filter_map(|owner| view.member(owner));
-        owners.map(|member| Peer::new(member.clone(), self.id())).collect()
+        let members = owners.into_iter().filter_map(|owner| view.member(owner));
+        members.map(|member| Peer::new(member.clone(), self.id())).collect()
     }
 
     /// The current view: a consistent snapshot of members and ring.

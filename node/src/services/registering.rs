@@ -7,7 +7,7 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use swimring_forwarder::wire::SERVICE_BYTES_MAX;
-use swimring_proto::view::RESERVED_PREFIX;
+use swimring_proto::view::{RESERVED_PREFIX, listed_id};
 use swimring_runtime::calls::long_streams::StreamService;
 use swimring_runtime::service::Entry;
 use swimring_runtime::typed::answer_named;
@@ -133,10 +133,15 @@ impl Builder {
     }
 
     /// Lists this node among those that serve `name` on a transport of their own, so that [`Swimring::owners_of`] divides the
-    /// keys among just these members. `name` follows the rules of [`service`](Self::service). A call of that service fails.
+    /// keys among just these members. `name` follows the rules of [`service`](Self::service), and is not `kv`, which is built
+    /// in. A call of that service fails.
     ///
     /// A program in which all members serve the same keys needs no role.
-    pub fn role(self, name: &str) -> Self {
+    pub fn role(mut self, name: &str) -> Self {
+        // The record never lists a built-in service, so all members would have that role.
+        if listed_id(name).is_none() {
+            self.invalid_service = Some(name.into());
+        }
         let refuse =
             async |_: Request| Err(ServiceError::from("this member serves that role on a transport of its own"));
         self.add(name, Entry::new(handler(refuse)))

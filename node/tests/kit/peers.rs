@@ -5,6 +5,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use futures_util::future::join_all;
 use swimring::cluster::{PeerChange, Peers};
 use swimring::test_kit::Sim;
 use swimring::{Builder, Call, CallError, NodeId, ServiceOf, Swimring, Why};
@@ -138,6 +139,34 @@ fn fan_outs_right_after_the_start_wait_for_the_join() {
         assert_eq!(names_in(of_members), names([0, 1, 2, 3]));
         assert_eq!(of_owners.owners.len(), 3);
     });
+}
+
+#[test]
+fn a_quorum_waits_for_the_members_that_start_together() {
+    crate::seeds([0]).run(async |sim| {
+        let nodes = sim.launch(3, |_, builder| naming(builder).expected_members(3)).await;
+        let calls = nodes.iter().map(|node| node.call_owners(NAME.request("key", &()).unwrap(), 3, 2));
+        assert!(join_all(calls).await.iter().all(|gathered| gathered.is_reached()));
+    });
+}
+
+#[test]
+fn a_node_that_was_removed_in_a_pause_names_no_owner_in_majority_mode() {
+    crate::seeds([0]).run(async |sim| {
+        let nodes = sim.start(3, |builder| naming(builder).majority(3)).await;
+        sleep(6 * SECOND).await;
+        sim.pause(2);
+        for _ in 0..8 {
+            sleep(SECOND).await;
+            assert!(owners_at(&nodes[2]).is_empty());
+        }
+    });
+}
+
+#[test]
+#[should_panic(expected = "does not start")]
+fn a_role_cannot_have_the_name_of_a_built_in_service() {
+    crate::seeds([0]).run(async |sim| _ = sim.start(1, |builder| builder.role("kv")).await);
 }
 
 #[test]

@@ -18,6 +18,7 @@ use swimring::published::{PublishError, Published, Watch};
 use swimring::{Builder, Swimring};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
+use tokio::time::{sleep, timeout};
 use tonic::transport::server::TcpIncoming;
 use tonic::transport::{Channel, Server};
 use tonic::{Request, Response, Status};
@@ -25,6 +26,7 @@ use tonic::{Request, Response, Status};
 const ROLE: &str = "counter";
 const HITS: Published<u64> = Published::new("hits");
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
+const RETRY_AFTER: Duration = Duration::from_millis(10);
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -104,8 +106,8 @@ impl Counter for Instance {
         if is_forwarded {
             return self.count_here(key);
         }
-        let owner = self.node.owners_of(ROLE, key.as_bytes(), 1).pop();
-        let owner = owner.ok_or_else(|| Status::unavailable("no instance is ready"))?;
+        let owner = timeout(CALL_TIMEOUT, self.owner_of(&key)).await;
+        let owner = owner.map_err(|_| Status::unavailable("no instance is ready"))?;
         if owner.is_local() {
             return self.count_here(key);
         }
@@ -113,7 +115,7 @@ impl Counter for Instance {
     }
 
     async fn total(&self, _: Request<Everything>) -> Result<Response<Count>, Status> {
-        let entries = tokio::time::timeout(CALL_TIMEOUT, self.totals.entries()).await.ok().flatten();
+        let entries = timeout(CALL_TIMEOUT, self.totals.entries()).await.ok().flatten();
         let entries = entries.ok_or_else(|| Status::unavailable("an instance has not sent its state"))?;
         Ok(self.respond(entries.iter().map(|(_peer, _key, hits)| hits).sum()))
     }

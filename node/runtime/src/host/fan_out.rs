@@ -47,8 +47,8 @@ fn is_ok(response: &CallResponse) -> bool {
     matches!(response.outcome, Outcome::Ok(_))
 }
 
-fn is_joining(view: &View) -> bool {
-    view.member(view.me().node).is_some_and(|own| own.record.phase() == Phase::Joining)
+fn has_joiners(view: &View) -> bool {
+    view.members().any(|member| member.is_in_service() && member.record.phase() == Phase::Joining)
 }
 
 impl CallRequest {
@@ -85,8 +85,8 @@ impl Host {
         let payload = &request.options.payload;
         let hash = self.hash(&payload.key);
         let owners_in = |view: &View| view.routes(&payload.service).owners(hash, usize::from(count));
-        // A node that is about to take keys may complete the quorum itself.
-        let is_settled = |view: &View| !is_joining(view) || owners_in(view).len() >= quorum;
+        // The members that are about to take keys may complete the quorum.
+        let is_settled = |view: &View| owners_in(view).len() >= quorum || !has_joiners(view);
         let view = self.await_members(&mut request.options.timeout, is_settled).await;
         let nodes = view.map(|view| owners_in(&view)).unwrap_or_default();
         let owners = nodes.into_iter().map(|owner| (owner, None)).collect();
