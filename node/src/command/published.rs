@@ -13,13 +13,14 @@ use super::maps::{encoded, request};
 use super::{AdminArgs, Failure, PROBLEM_FOUND};
 
 const COLUMNS: [Column; 4] = [Left("MEMBER"), Left("NAME"), Left("KEY"), Left("VALUE")];
+const VALUE_CHARS_MAX: usize = 200;
 
 #[derive(Args)]
 pub(super) struct PublishedArgs {
     /// Name of the state, as in `Published::new`; by default, all state
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     name: Option<String>,
-    /// Show only the keys that begin with this text
+    /// Show only the keys that begin with this text; needs a name
     #[arg(long, value_name = "TEXT", requires = "name")]
     prefix: Option<String>,
     /// Show only the state of this member
@@ -81,5 +82,9 @@ pub(super) fn run(args: &PublishedArgs) -> Result<ExitCode, Failure> {
 }
 
 fn row(entry: &ListedEntry) -> [String; 4] {
-    [entry.member.clone(), entry.name.clone(), entry.key.clone(), entry.value.to_string()]
+    let mut value = entry.value.to_string();
+    if let Some((end, _)) = value.char_indices().nth(VALUE_CHARS_MAX) {
+        value.replace_range(end.., "… (--json shows all)");
+    }
+    [entry.member.clone(), entry.name.clone(), entry.key.clone(), value]
 }

@@ -84,9 +84,8 @@ impl Survey {
         if not_ready.is_empty() {
             return Vec::new();
         }
-        let text = format!("{} takes no keys: its application is not ready", names(&not_ready));
-        let advice =
-            "it takes keys once the application says that it is ready. If that lasts, read the application's log";
+        let text = format!("the application is not ready at {}", names(&not_ready));
+        let advice = "a member takes keys once its application is ready. If that lasts, read the application's log";
         vec![problem(Severity::Note, kinds::NOT_READY, &not_ready, text, advice)]
     }
 
