@@ -164,6 +164,8 @@ pub struct NodeState {
     pub public_ring: Option<usize>,
     /// Likewise. Under the majority rule, this ring places the values, and the other one routes the calls.
     pub ring_of_epoch: Option<usize>,
+    /// How many replicas that epoch has. After a crash, it has one less than the ring lists, while the last holder fills.
+    pub copies_of_epoch: Option<u8>,
     /// Under the majority rule: how many voters it knows of, and whether it is one of them.
     pub voters: usize,
     pub has_vote: bool,

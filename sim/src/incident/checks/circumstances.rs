@@ -209,6 +209,13 @@ impl<'a> Circumstances<'a> {
         node.ring_of_epoch.map_or_else(|| self.holders(node, key), |ring| &self.history.rings[ring][key])
     }
 
+    /// Those that have each acknowledged write. A further one may still fill after a crash.
+    fn confirming_holders(&self, node: &NodeState, key: usize) -> &'a [usize] {
+        let holders = self.holders_of_value(node, key);
+        let is_filling = |copies: &u8| *copies > 0 && usize::from(*copies) + 1 < holders.len();
+        node.copies_of_epoch.filter(is_filling).map_or(holders, |copies| &holders[..=copies.into()])
+    }
+
     /// The holders of a key in each ring that a ready node had in a period.
     pub(super) fn holders_in(&self, period: &Period, key: usize) -> BTreeSet<&'a [usize]> {
         let nodes = self.around(period).iter().flat_map(|snapshot| &snapshot.nodes).filter(|node| node.is_ready);
@@ -234,7 +241,7 @@ impl<'a> Circumstances<'a> {
                 let down = now.nodes_with(|node| !node.process.exists());
                 let lost = &lost & &(&self.lost_in(&(now.at..episode.end)) | &down);
                 let holders =
-                    now.nodes.iter().filter(|node| node.is_ready).map(|node| self.holders_of_value(node, key));
+                    now.nodes.iter().filter(|node| node.is_ready).map(|node| self.confirming_holders(node, key));
                 all.extend(
                     holders.filter(|holders| !holders.is_empty() && holders.iter().all(|holder| lost.contains(holder))),
                 );

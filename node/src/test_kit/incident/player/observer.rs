@@ -126,6 +126,7 @@ impl Stage {
             ring: Some(self.record_ring(&node, view.value_ring())),
             public_ring: Some(self.record_ring(&node, view.ring())),
             ring_of_epoch: ring_of_epoch(&view).map(|ring| self.record_ring(&node, &ring)),
+            copies_of_epoch: view.agreement().and_then(|agreement| Some(agreement.lists.as_ref()?.copies())),
             voters: standing.voters,
             has_vote: standing.has_vote,
             lacks_rule: node.host.calls().majority.is_none(),
