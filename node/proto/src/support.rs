@@ -195,6 +195,8 @@ impl Support {
                 self.poller.begin(now, self.lengths(now, context), context.membership);
             }
             (true, false) => {
+                // After a long pause, this is the first look at the leases.
+                self.holding.check_lease(now);
                 self.verdict = None;
                 self.leaseholders.clear();
                 self.poller.end();

@@ -139,6 +139,20 @@ fn a_node_that_stutters_is_removed_once_and_keeps_its_tasks() {
 }
 
 #[test]
+fn a_pause_that_outlasts_the_majority_lease_is_a_hiccup_too() {
+    crate::seeds([0]).run(async |sim| {
+        let (nodes, _) = start(&sim, 3, with_values).await;
+        for pause in [5 * SECOND, SECOND * 14 / 10] {
+            sim.pause(2);
+            sleep(pause).await;
+            sim.resume(2);
+            sleep(10 * SECOND).await;
+        }
+        assert_eq!(nodes[0].lost_members().len(), 1);
+    });
+}
+
+#[test]
 fn a_silence_within_the_tolerance_moves_nothing_in_either_mode() {
     let modes: [fn(Builder) -> Builder; 2] = [
         |builder| with_values(builder).tolerate(10 * SECOND),
