@@ -70,7 +70,7 @@ pub fn seconds(range: RangeInclusive<u64>) -> impl Fn(&str) -> Result<u64, Strin
     move |text| {
         let seconds = exact(text).or_else(|| sum_of_times(text)).filter(|seconds| range.contains(seconds));
         let examples = if range.contains(&90) { "60, 60s or 1m30s" } else { "10 or 10s" };
-        seconds.ok_or_else(|| format!("this takes seconds {}, such as {examples}", described(&range)))
+        seconds.ok_or_else(|| format!("this takes whole seconds {}, such as {examples}", described(&range)))
     }
 }
 
