@@ -15,11 +15,17 @@ use crate::{Instant, Member, NodeId, Peer, Rng};
 
 /// A node tries an absent seed at least once in this many rounds, however many other nodes do.
 const SEED_EVERY: usize = 30;
+/// After churn, a node tries a lost member at least once in this many rounds.
+const LOST_EVERY_MAX: usize = 16;
+/// After churn, so many of the latest losses get half of the tries. They may be the other side of a partition.
+const LATEST_MAX: usize = 4;
 
 /// The addresses of lost members, in the order in which they are tried.
 #[derive(Debug)]
 pub(super) struct Contacts {
     lost: VecDeque<Peer>,
+    /// The members that were lost last, even if they have returned.
+    latest: VecDeque<NodeId>,
     /// How many rounds have passed since a seed was tried.
     rounds: usize,
     /// The member found at each seed's address. While it is there, the seed is not absent.
@@ -29,7 +35,7 @@ pub(super) struct Contacts {
 
 impl Contacts {
     pub(super) fn new(rng: Rng) -> Self {
-        Self { lost: VecDeque::new(), rounds: 0, at_seeds: OrderedMap::new(), rng }
+        Self { lost: VecDeque::new(), latest: VecDeque::new(), rounds: 0, at_seeds: OrderedMap::new(), rng }
     }
 
     /// Adds a lost member. It is tried next.
@@ -39,6 +45,9 @@ impl Contacts {
             self.lost.pop_back();
         }
         self.lost.push_front(peer);
+        self.latest.retain(|id| *id != peer.id);
+        self.latest.truncate(LATEST_MAX - 1);
+        self.latest.push_front(peer.id);
     }
 
     /// Removes a member that is present again, and any other one that was lost at its address.
@@ -69,11 +78,28 @@ impl Contacts {
         self.lost.push_back(next);
         Some(next)
     }
+
+    /// Like [`next`](Self::next), but half of the time one of the latest losses.
+    fn next_after_churn(&mut self) -> Option<Peer> {
+        let latest = Vec::from_iter(self.iter().filter(|peer| self.latest.contains(&peer.id)));
+        if latest.is_empty() || self.rng.chance(500_000) {
+            return self.next();
+        }
+        Some(latest[self.rng.index(latest.len())])
+    }
+}
+
+/// In how many rounds a node tries one lost member, at the most.
+///
+/// If far more members are lost than present, most are gone permanently. If they are the other side of a partition instead,
+/// that side is the larger one, and tries at the full rate. A node that is alone may have only such nodes to find it.
+fn rounds_per_try(lost: usize, present: usize) -> usize {
+    if present <= 1 { 1 } else { (lost / (2 * present)).clamp(1, LOST_EVERY_MAX) }
 }
 
 impl Membership {
     /// Tries one lost member and one absent seed, or leaves that to other nodes. All nodes together try each lost
-    /// member about once per round, whatever the size of the cluster.
+    /// member about once per round, whatever the size of the cluster, and [less often](rounds_per_try) after churn.
     pub(super) fn on_heal_round(&mut self, now: Instant) {
         self.confirm_if_alone();
         if self.me.stopped {
@@ -81,13 +107,14 @@ impl Membership {
         }
         let present = self.roster.present_count();
         let lost = self.contacts.lost.len();
+        let rounds = rounds_per_try(lost, present);
         // A node that has not joined sends join requests to contacts instead, because another process may hold its
         // name.
-        if self.joiner.joined
-            && self.rng.index(present.max(1)) < lost
-            && let Some(contact) = self.contacts.next()
-        {
-            self.start_probe(now, contact, Purpose::Heal);
+        if self.joiner.joined && self.rng.index(present.max(1) * rounds) < lost.min(present.max(1)) {
+            let contact = if rounds == 1 { self.contacts.next() } else { self.contacts.next_after_churn() };
+            if let Some(contact) = contact {
+                self.start_probe(now, contact, Purpose::Heal);
+            }
         }
         self.contacts.rounds += 1;
         if self.joiner.joined
@@ -157,6 +184,24 @@ mod tests {
         assert_eq!(local.absent_seed(), Some(seed));
         local.admit_and_spread(now, record("c"));
         assert_eq!(local.absent_seed(), None, "another member has the address now");
+    }
+
+    #[test]
+    fn only_churn_slows_the_tries_and_never_without_a_bound() {
+        let partitions = [(1, 2), (2, 1), (50, 50), (3, 80), (19, 1)];
+        assert_eq!(partitions.map(|(lost, present)| rounds_per_try(lost, present)), [1; 5]);
+        assert_eq!([80, 200, 1_024].map(|lost| rounds_per_try(lost, 3)), [13, 16, 16]);
+    }
+
+    #[test]
+    fn after_churn_the_latest_loss_is_still_tried_often() {
+        let peer = |number: u16| Peer { id: NodeId::from_u128(number.into()), address: profile("b", number).gossip };
+        let mut contacts = Contacts::new(Rng::new(1));
+        for number in 1..=1_000 {
+            contacts.add_lost(peer(number), 1_024);
+        }
+        let tries = (0..800).filter(|_| contacts.next_after_churn() == Some(peer(1_000))).count();
+        assert!((60..140).contains(&tries), "{tries}");
     }
 
     #[test]
