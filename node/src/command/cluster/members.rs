@@ -1,7 +1,7 @@
 //! The table of members in `status` and `top`.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use swimring::proto::diagnosis::{Problem, duration};
@@ -12,6 +12,9 @@ use swimring_runtime::options::numbers::readable;
 use super::MEMBERS_MAX;
 use super::table;
 use super::table::Column::{self, Left, Right};
+
+/// Most rows of members that are gone. After churn, they would crowd out the present ones.
+const GONE_MAX: usize = 5;
 
 /// The counts of a member that only grow while its process runs. `None`: it does not report this one.
 #[derive(Copy, Clone, Default)]
@@ -62,8 +65,9 @@ pub(super) fn totals(members: &[MemberStatus]) -> BTreeMap<String, Totals> {
 
 /// The lines of the table. Without `earlier`, it counts since each member's start.
 pub(super) fn table(members: &[MemberStatus], problems: &[Problem], earlier: Option<&Earlier>) -> Vec<String> {
+    let (gone, omitted) = gone_members(members, problems);
     let mut rows = Vec::new();
-    for member in members {
+    for member in members.iter().filter(|member| !is_gone(member) || gone.contains(&&member.line.name)) {
         let mut counts = Totals::of(member);
         if let Some(Earlier { totals, ago }) = earlier {
             counts = counts.per_second_since(totals.get(&member.line.name).copied().unwrap_or_default(), *ago);
@@ -75,11 +79,29 @@ pub(super) fn table(members: &[MemberStatus], problems: &[Problem], earlier: Opt
     }
     let has_rates = earlier.is_some();
     let mut rows: Vec<_> = rows.iter().map(|row| row.cells(has_rates)).collect();
+    let dropped = gone.iter().filter(|name| members.iter().all(|member| member.line.name != ***name));
+    rows.extend(dropped.map(|name| cells_of_dropped(name)));
+    let mut lines = table::lines(columns(has_rates), &rows);
+    if omitted > 0 {
+        lines.push(format!("and {omitted} more that are dead or have left, which --json lists"));
+    }
+    lines
+}
+
+fn is_gone(member: &MemberStatus) -> bool {
+    member.line.state == "down" || member.line.state == "left"
+}
+
+/// The members that are gone and get a row, and how many get none.
+fn gone_members<'a>(members: &'a [MemberStatus], problems: &'a [Problem]) -> (Vec<&'a String>, usize) {
     // The view drops a dead member after about a minute, but its death remains a problem for a day.
     let dead = problems.iter().filter(|problem| problem.kind == "dead").flat_map(|problem| &problem.members);
-    let dropped = dead.filter(|name| members.iter().all(|member| member.line.name != **name));
-    rows.extend(dropped.map(|name| cells_of_dropped(name)));
-    table::lines(columns(has_rates), &rows)
+    let listed = members.iter().filter(|member| is_gone(member)).map(|member| &member.line.name);
+    let mut seen = BTreeSet::new();
+    let mut gone = Vec::from_iter(dead.chain(listed).filter(|name| seen.insert(*name)));
+    let omitted = gone.len().saturating_sub(GONE_MAX);
+    gone.truncate(GONE_MAX);
+    (gone, omitted)
 }
 
 /// The row of a dead member of which only the name is still known.
@@ -126,7 +148,7 @@ impl Row<'_> {
         let calls = report.map(|report| &report.calls);
         let data = report.and_then(|report| report.data.as_ref());
         let state = if *answered || line.state != "alive" { &line.state } else { "silent" };
-        let phase = if line.state == "down" || line.state == "left" {
+        let phase = if is_gone(self.member) {
             "-"
         } else if self.member.report.impairment.is_some_and(|impairment| impairment.is_ejected) {
             "ejected"
@@ -222,6 +244,18 @@ mod tests {
             assert_eq!(lines.len(), 3);
             assert!(lines[2].split_whitespace().take(2).eq(["e", "down"]));
         }
+    }
+
+    #[test]
+    fn after_churn_only_a_few_dead_members_have_rows() {
+        let mut all = Vec::from_iter((0..80).map(|number| member(&format!("gone{number}"))));
+        for gone in &mut all {
+            gone.line.state = "down".into();
+        }
+        all.push(member("a"));
+        let lines = table(&all, &[], None);
+        assert_eq!(lines.len(), 1 + 1 + GONE_MAX + 1);
+        assert!(lines.iter().any(|line| line.starts_with("a ")));
     }
 
     #[test]
