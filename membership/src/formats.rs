@@ -58,6 +58,8 @@ impl Formats {
     pub const CONFIRMED_RECORDS: Self = Self::CLUSTER_IDS;
     /// Published state: the node sends what it has published to the members that subscribe. It has that bit too.
     pub const PUBLISHED_STATE: Self = Self::CLUSTER_IDS;
+    /// Testimony: the node goes on probation if other members say that they keep removing it. It has that bit too.
+    pub const TESTIMONY: Self = Self::CLUSTER_IDS;
 
     /// All formats that this release understands.
     pub const OWN: Self = Self(Self::OF_0_1_6.0 | Self::CLUSTER_IDS.0);

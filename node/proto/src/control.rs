@@ -18,7 +18,8 @@ use self::detectors::Announcement;
 use crate::affiliation::{Affiliated, Affiliation};
 use crate::ejection::{self, Ejection};
 use crate::eligibility::crash_loop::CrashLoop;
-use crate::eligibility::{Eligibility, Gate, Reason, Reasons};
+use crate::eligibility::removals::{Removals, Testimony, Witness};
+use crate::eligibility::{Eligibility, Gate, Probation, Reason, Reasons};
 use crate::hello::{Class, Hello, Refusal};
 use crate::leases::InheritedLease;
 use crate::majority::{self, Majority};
@@ -31,6 +32,7 @@ mod affiliating;
 mod detectors;
 mod ejecting;
 mod joining;
+mod probation;
 mod reaching;
 mod supporting;
 mod voting;
@@ -74,7 +76,10 @@ pub struct Control {
     /// Whether its saved values name no other member.
     has_saved_alone: bool,
     gate: Gate,
+    probation: Probation,
     crash_loop: CrashLoop,
+    removals: Removals,
+    witness: Witness,
     rivals: Rivals,
     /// `None`: the driver runs no work in other processes, and publishes no lease.
     inherited_lease: Option<InheritedLease>,
@@ -153,7 +158,10 @@ impl Control {
             is_suspended: false,
             has_saved_alone: false,
             gate: Gate::default(),
+            probation: Probation::default(),
             crash_loop: CrashLoop::default(),
+            removals: Removals::default(),
+            witness: Witness::default(),
             rivals: Rivals::default(),
             inherited_lease: None,
             stop_stage: StopStage::Stays,
@@ -240,6 +248,7 @@ impl Control {
             return Ok(());
         };
         self.peers.note_use(now, conn);
+        self.note_heard(now);
         let result = if let Some(message) = ReachMessage::decode(bytes) {
             message.map(|message| self.on_reach_message(now, peer, message))
         } else if let Some(message) = majority::Message::decode(bytes) {
@@ -247,7 +256,9 @@ impl Control {
         } else if let Some(message) = support::Message::decode(bytes) {
             message.map(|message| self.on_support_message(now, peer, message))
         } else if let Some(message) = ejection::Message::decode(bytes) {
-            message.map(|message| self.ejection.handle_message(now, &self.membership, peer.id, message))
+            message.map(|message| self.on_ejection_message(now, peer.id, message))
+        } else if let Some(testimony) = Testimony::decode(bytes) {
+            testimony.map(|testimony| self.on_testimony(now, peer.id, testimony))
         } else if let Some(message) = Affiliated::decode(bytes) {
             message.map(|message| self.on_affiliated(conn, message))
         } else {
@@ -301,7 +312,7 @@ impl Control {
         self.majority.handle_timeout(now, &self.membership);
         self.with_support(|support, context| support.handle_timeout(now, context));
         self.continue_if_last_member(now);
-        self.ejection.handle_timeout(now, &self.membership);
+        self.ejection.handle_timeout(now, &self.membership, &mut self.probation);
         self.replace_silent_connections(now);
         while let Some((_, peer)) = self.to_dial.pop_due(now) {
             self.ensure_connected(now, peer);
@@ -323,6 +334,8 @@ impl Control {
             self.next_unused_check,
             self.reach.poll_timeout(),
             self.ejection.poll_timeout(),
+            self.probation.poll_timeout(),
+            self.removals.poll_timeout(),
             self.rivals.until(),
             self.majority_due,
             self.support.poll_timeout(),
@@ -422,6 +435,12 @@ impl Control {
             if matches!(event, Event::NameTaken { .. } | Event::Superseded { .. }) {
                 self.reported.set(Reason::NameLost, true);
             }
+            if matches!(event, Event::Refuted { against: State::Down, .. } | Event::Removed { .. }) {
+                self.probation.note_trouble(now);
+            }
+            if let Event::Reaped { id, .. } = event {
+                self.witness.take_testimony(id);
+            }
             if matches!(event, Event::JoinRetrying { .. }) {
                 self.peers.try_seeds_anew();
             }
@@ -462,8 +481,10 @@ impl Control {
         self.gate.on_other_changed(member);
         if was_present && state == State::Down {
             self.support.note_removal(now, id);
+            self.witness_removal(now, id);
         }
         if state.is_present() {
+            self.testify(id);
             self.plan_dial(now, peer);
         } else if was_present {
             self.to_dial.cancel(peer);
@@ -558,6 +579,7 @@ impl Control {
             PeersEvent::Up { peer, conn, dialled } => {
                 self.to_dial.cancel(*peer);
                 self.membership.handle_connected(now, *peer);
+                self.testify(peer.id);
                 if let Some(Target::Seed(address)) = dialled {
                     self.membership.note_seed(*address, peer.id);
                 }

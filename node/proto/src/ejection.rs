@@ -13,7 +13,7 @@ use swimring_membership::{Fault, Impairment, Instant, NodeId};
 pub(crate) use self::message::Message;
 pub(crate) use self::quota::Cluster;
 pub use self::witnesses::{HEARTBEAT_EVERY, Heartbeat, Witnesses};
-use crate::eligibility::next_probation;
+use crate::eligibility::{Cause, Probation};
 
 mod message;
 mod quota;
@@ -37,14 +37,9 @@ enum Stage {
     /// It keeps its keys, because too few members would remain.
     Impaired(Fault),
     /// It waits for the end of its liveness lease. Meanwhile, nodes that fail together hear of each other.
-    Yielding {
-        fault: Fault,
-        until: Instant,
-    },
-    Ejected {
-        fault: Fault,
-        failed_at: Instant,
-    },
+    Yielding { fault: Fault, until: Instant },
+    /// It returns when its probation is over.
+    Ejected(Fault),
 }
 
 /// How often in a row a silent witness has said that its own calls work.
@@ -66,9 +61,6 @@ pub(crate) struct Ejection {
     accusations: OrderedMap<NodeId, Accusations>,
     /// The number of the last heartbeat. Only answers to its questions count, so none that a partition has held up.
     round: u32,
-    /// How long an ejected node has to work before it returns.
-    probation: Duration,
-    returned_at: Instant,
     outbox: VecDeque<(NodeId, Message)>,
 }
 
@@ -78,8 +70,13 @@ impl Ejection {
         match self.stage {
             Stage::InService => None,
             Stage::Impaired(fault) | Stage::Yielding { fault, .. } => Some(Impairment::new(fault, false)),
-            Stage::Ejected { fault, .. } => Some(Impairment::new(fault, true)),
+            Stage::Ejected(fault) => Some(Impairment::new(fault, true)),
         }
+    }
+
+    /// Whether the data plane has ever sent a heartbeat.
+    pub(crate) fn has_begun(&self) -> bool {
+        self.heartbeat_due.is_some()
     }
 
     /// Whether the node may renew its liveness lease.
@@ -87,7 +84,13 @@ impl Ejection {
         matches!(self.stage, Stage::InService | Stage::Impaired(_))
     }
 
-    pub(crate) fn handle_heartbeat(&mut self, now: Instant, cluster: &impl Cluster, heartbeat: Heartbeat) {
+    pub(crate) fn handle_heartbeat(
+        &mut self,
+        now: Instant,
+        cluster: &impl Cluster,
+        probation: &mut Probation,
+        heartbeat: Heartbeat,
+    ) {
         self.missed = 0;
         self.heartbeat_due = Some(now + HEARTBEAT_LATE_AFTER);
         self.round = self.round.wrapping_add(1);
@@ -98,7 +101,7 @@ impl Ejection {
             self.outbox.extend(heartbeat.silent.iter().map(|witness| (*witness, Message::Ask { round: self.round })));
         }
         self.heartbeat = Some(heartbeat);
-        self.advance(now, cluster);
+        self.advance(now, cluster, probation);
     }
 
     /// The runtime has run some tasks, so it is at most overloaded.
@@ -106,7 +109,14 @@ impl Ejection {
         self.missed = 0;
     }
 
-    pub(crate) fn handle_message(&mut self, now: Instant, cluster: &impl Cluster, from: NodeId, message: Message) {
+    pub(crate) fn handle_message(
+        &mut self,
+        now: Instant,
+        cluster: &impl Cluster,
+        probation: &mut Probation,
+        from: NodeId,
+        message: Message,
+    ) {
         let Some(heartbeat) = &self.heartbeat else { return };
         match message {
             Message::Ask { round } if heartbeat.answering.iter().any(|witness| *witness != from) => {
@@ -115,7 +125,7 @@ impl Ejection {
             Message::Accuse { round } if round == self.round && heartbeat.silent.contains(&from) => {
                 let accusations = self.accusations.entry(from).or_default();
                 *accusations = Accusations { count: accusations.count.saturating_add(1), last: now };
-                self.advance(now, cluster);
+                self.advance(now, cluster, probation);
             }
             Message::Ask { .. } | Message::Accuse { .. } => {}
         }
@@ -128,7 +138,7 @@ impl Ejection {
         }
     }
 
-    pub(crate) fn handle_timeout(&mut self, now: Instant, cluster: &impl Cluster) {
+    pub(crate) fn handle_timeout(&mut self, now: Instant, cluster: &impl Cluster, probation: &mut Probation) {
         if self.poll_timeout().is_none_or(|due| now < due) {
             return;
         }
@@ -138,7 +148,7 @@ impl Ejection {
             self.heartbeat_due = Some(now + HEARTBEAT_EVERY);
             self.accusations.clear();
         }
-        self.advance(now, cluster);
+        self.advance(now, cluster, probation);
     }
 
     pub(crate) fn poll_transmit(&mut self) -> Option<(NodeId, Message)> {
@@ -156,34 +166,34 @@ impl Ejection {
         (accusers >= ACCUSERS_MIN + heartbeat.answering.len()).then_some(Fault::BlockedPort)
     }
 
-    fn advance(&mut self, now: Instant, cluster: &impl Cluster) {
+    fn advance(&mut self, now: Instant, cluster: &impl Cluster, probation: &mut Probation) {
         let found = self.diagnose(cluster);
         self.stage = match (self.stage, found) {
-            (Stage::Ejected { fault, failed_at }, _) => {
-                self.stay_or_return(now, cluster, found.unwrap_or(fault), failed_at)
-            }
+            (Stage::Ejected(fault), _) => self.stay_or_return(now, cluster, probation, found.unwrap_or(fault)),
             (_, None) => Stage::InService,
             (_, Some(fault)) if !cluster.can_do_without_me() => Stage::Impaired(fault),
             (Stage::Yielding { until, .. }, Some(fault)) if now < until => Stage::Yielding { fault, until },
-            (Stage::Yielding { .. }, Some(fault)) => self.eject(now, fault),
+            (Stage::Yielding { .. }, Some(fault)) => {
+                probation.begin(now, Cause::Ejection, Duration::ZERO);
+                Stage::Ejected(fault)
+            }
             (_, Some(fault)) => Stage::Yielding { fault, until: now + cluster.lease() },
         };
         debug_assert!(self.may_serve() || cluster.can_do_without_me(), "at most half of the members are out");
     }
 
-    fn eject(&mut self, now: Instant, fault: Fault) -> Stage {
-        self.probation = next_probation(self.probation, now.since(self.returned_at));
-        Stage::Ejected { fault, failed_at: now }
-    }
-
-    fn stay_or_return(&mut self, now: Instant, cluster: &impl Cluster, fault: Fault, failed_at: Instant) -> Stage {
-        let works =
-            self.heartbeat.as_ref().is_some_and(|heartbeat| heartbeat.silent.len() <= heartbeat.answering.len());
-        let failed_at = if works { failed_at } else { now };
-        if now.since(failed_at) < self.probation && cluster.can_do_without_me() {
-            return Stage::Ejected { fault, failed_at };
+    fn stay_or_return(&self, now: Instant, cluster: &impl Cluster, probation: &mut Probation, fault: Fault) -> Stage {
+        let works = self.heartbeat.as_ref().is_some_and(Heartbeat::works);
+        if !works {
+            probation.note_trouble(now);
         }
-        self.returned_at = now;
+        if !cluster.can_do_without_me() {
+            probation.waive();
+        }
+        probation.end_if_served(now);
+        if probation.cause().is_some() {
+            return Stage::Ejected(fault);
+        }
         if works { Stage::InService } else { Stage::Impaired(fault) }
     }
 }

@@ -6,7 +6,7 @@
 use swimring_membership::Phase;
 
 pub(crate) use self::gate::Gate;
-pub(crate) use self::probation::next_probation;
+pub(crate) use self::probation::{Cause, Probation};
 use self::reasons::Effect;
 pub use self::reasons::Reason;
 pub(crate) use self::reasons::{Diagnosis, Reasons, Wording};
@@ -15,6 +15,7 @@ pub(crate) mod crash_loop;
 mod gate;
 mod probation;
 mod reasons;
+pub(crate) mod removals;
 
 /// What this node may do.
 #[derive(Debug)]

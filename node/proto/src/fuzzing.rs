@@ -41,6 +41,7 @@ pub fn check_decoders(input: &[u8]) {
     let buffer = &mut Vec::new();
     assert_round_trip::<detours::packet::Header>(input, buffer);
     assert_round_trip::<crate::ejection::Message>(input, buffer);
+    assert_round_trip::<crate::eligibility::removals::Testimony>(input, buffer);
     assert_round_trip::<crate::affiliation::Affiliated>(input, buffer);
     assert_round_trip::<crate::hello::Appendix>(input, buffer);
     assert_round_trip::<work::Question>(input, buffer);

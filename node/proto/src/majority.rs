@@ -20,7 +20,7 @@ use self::paxos::{Proposal, Request, Rider, Vote};
 pub use self::precedence::RefusedVoters;
 use self::precedence::{Precedence, Sender};
 pub(crate) use self::seat::Seat;
-use self::silence::Probation;
+use self::silence::Dropped;
 use self::voters::{Edition, Voter, Voters};
 use crate::epochs::{Agreement, Lists, Owner, StoreStatus};
 use crate::leases::{MAJORITY as LEASE, RIVALS_END_WITHIN};
@@ -177,7 +177,7 @@ pub struct Majority {
     abstains: bool,
     pace: Pace,
     store: StoreStatus,
-    probation: Probation,
+    dropped: Dropped,
     precedence: Precedence,
     /// Since when a member has been unable to follow epochs.
     obstructed_since: Option<Instant>,
@@ -214,7 +214,7 @@ impl Majority {
             abstains: false,
             pace: Pace::default(),
             store: StoreStatus::default(),
-            probation: Probation::default(),
+            dropped: Dropped::default(),
             precedence: Precedence::default(),
             obstructed_since: None,
             agreement: None,
@@ -356,7 +356,7 @@ impl Majority {
 
     pub(crate) fn poll_timeout(&self, now: Instant, view: &impl Electorate) -> Option<Instant> {
         let lease_ends = [self.lease_until, self.supported_until].into_iter().filter(|until| now < *until);
-        self.expected.map(|_| self.poll_at(now, view)).into_iter().chain(lease_ends).chain(self.probation.until).min()
+        self.expected.map(|_| self.poll_at(now, view)).into_iter().chain(lease_ends).min()
     }
 
     fn is_hurried(&self) -> bool {
@@ -399,7 +399,6 @@ impl Majority {
             return self.forget_unused_voters(now);
         }
         self.precedence.handle_timeout(now);
-        self.probation.until.take_if(|until| *until <= now);
         if now < self.poll_at(now, view) {
             return;
         }
@@ -574,7 +573,7 @@ impl Majority {
         self.absent_since = None;
         self.obstructed_since = None;
         self.pace.note_chosen(now);
-        self.begin_probation_if_dropped(now);
+        self.note_if_dropped();
         self.renew_agreement();
     }
 

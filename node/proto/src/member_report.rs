@@ -31,6 +31,9 @@ pub struct MemberReport {
     /// The [code](crate::eligibility::Reason::code) of the reason why it is not ready. `None` also if it runs 0.1.4 or earlier.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
+    /// For how many more seconds it has to be steady. `None`: it is not on probation, or runs 0.1.6 or earlier.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub probation_s: Option<u64>,
     /// Why it serves no calls. The node that asks takes this from the member's record.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub impairment: Option<Impairment>,

@@ -7,8 +7,8 @@ use swimring_membership::{
 };
 
 use super::Control;
-use crate::eligibility::crash_loop::{CrashLoop, Situation};
-use crate::eligibility::{Eligibility, Reason};
+use crate::eligibility::crash_loop::CrashLoop;
+use crate::eligibility::{Cause, Eligibility, Reason};
 use crate::leases::InheritedLease;
 use crate::work::Rivalry;
 
@@ -54,7 +54,8 @@ impl Control {
             Reason::LacksRule | Reason::LacksStore | Reason::ListFull => self.gate.refusal() == Some(reason),
             Reason::SilentStore => self.majority.is_on_probation(),
             Reason::Unreached => !self.reach.may_own(),
-            Reason::CrashLoop => self.crash_loop.withholds_keys(),
+            Reason::CrashLoop => self.probation.cause() == Some(Cause::Crashes),
+            Reason::Flapping => self.probation.cause() == Some(Cause::Removals),
             Reason::Preparing => self.is_preparing(is_reported),
             Reason::Unconfirmed => is_reported || !self.membership.is_confirmed() || !self.ejection.may_serve(),
         }
@@ -76,7 +77,7 @@ impl Control {
     pub(super) fn update_eligibility(&mut self, now: Instant) -> bool {
         self.follow_rivals(now);
         self.gate.follow(&self.majority, &self.membership);
-        self.follow_crash_loop(now);
+        self.follow_probation(now);
         self.majority.set_abstains(self.gate.refusal().is_some());
         let reasons = Reason::ALL.iter().copied().filter(|reason| self.detects(now, *reason)).collect();
         self.eligibility.follow(reasons);
@@ -103,20 +104,6 @@ impl Control {
         self.rivals.follow(now, &self.majority, &self.membership);
         if self.rivalry() != before {
             self.membership.note_other_leases();
-        }
-    }
-
-    fn follow_crash_loop(&mut self, now: Instant) {
-        let record = self.membership.record();
-        // A node without a weight moves no keys.
-        if record.service_weight() > 0 {
-            let others = || self.membership.roster().iter().filter(|(id, _)| *id != self.me);
-            let situation = Situation {
-                is_joined: self.membership.is_joined(),
-                is_ready: record.phase() == Phase::Ready,
-                count_other_owners: || others().filter(|(_, member)| member.owns()).count(),
-            };
-            self.crash_loop.follow(now, &situation);
         }
     }
 

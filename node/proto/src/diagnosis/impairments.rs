@@ -30,7 +30,7 @@ impl Survey {
         };
         let is_on_probation = impairment.is_ejected && member.answered && *name != self.me;
         let text = if is_on_probation {
-            format!("the {subject} of {name} was {state}, and it takes no keys yet")
+            format!("the {subject} of {name} was {state}, and it takes no keys yet{}", member.rest_of_probation())
         } else if impairment.is_ejected {
             let cost = self.missing_values().unwrap_or("other members serve its keys");
             format!("the {subject} of {name} is {state}, and {cost}")

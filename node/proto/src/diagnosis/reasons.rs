@@ -2,7 +2,7 @@
 
 use swimring_membership::Phase;
 
-use super::{Problem, Severity, Survey, SurveyedMember, kinds, problem};
+use super::{Problem, Severity, Survey, SurveyedMember, duration, kinds, problem};
 use crate::eligibility::{Diagnosis, Reason, Wording};
 
 /// A member that has not joined after this many seconds needs help.
@@ -56,8 +56,15 @@ impl SurveyedMember {
         self.report.basics.as_ref().map_or(0, |report| report.uptime_s)
     }
 
+    /// The end of a sentence about its fault. Empty if it is not on probation.
+    pub(super) fn rest_of_probation(&self) -> String {
+        let rest =
+            self.report.probation_s.map(|left| format!("; its probation lasts at least {} more", duration(left)));
+        rest.unwrap_or_default()
+    }
+
     fn problem(&self, wording: Wording) -> Problem {
-        let text = format!("{} {}", self.name, wording.predicate);
+        let text = format!("{} {}{}", self.name, wording.predicate, self.rest_of_probation());
         problem(Severity::Error, kinds::of_reason(wording), [&self.name], text, wording.advice)
     }
 }

@@ -23,32 +23,40 @@ struct Node {
     now: Instant,
     members: Members,
     ejection: Ejection,
+    probation: Probation,
 }
 
 impl Node {
     fn new() -> Self {
         let members = Members { is_overloaded: false, has_room: true };
-        let mut node = Self { now: Instant::ORIGIN, members, ejection: Ejection::default() };
+        let mut node =
+            Self { now: Instant::ORIGIN, members, ejection: Ejection::default(), probation: Probation::default() };
         node.beat(0, 1);
         node
     }
 
     fn miss_beat(&mut self) {
         self.now = self.now + HEARTBEAT_EVERY;
-        self.ejection.handle_timeout(self.now, &self.members);
+        self.ejection.handle_timeout(self.now, &self.members, &mut self.probation);
     }
 
     fn beat_without_gossip(&mut self, silent: u128, answering: u128) {
         self.miss_beat();
         let answering = (silent..silent + answering).map(NodeId::from_u128).collect();
         let silent = (0..silent).map(NodeId::from_u128).collect();
-        self.ejection.handle_heartbeat(self.now, &self.members, Heartbeat { silent, answering });
+        self.ejection.handle_heartbeat(self.now, &self.members, &mut self.probation, Heartbeat { silent, answering });
     }
 
     fn beat(&mut self, silent: u128, answering: u128) {
         self.beat_without_gossip(silent, answering);
         while let Some((witness, Message::Ask { round })) = self.ejection.poll_transmit() {
-            self.ejection.handle_message(self.now, &self.members, witness, Message::Accuse { round });
+            self.ejection.handle_message(
+                self.now,
+                &self.members,
+                &mut self.probation,
+                witness,
+                Message::Accuse { round },
+            );
         }
     }
 

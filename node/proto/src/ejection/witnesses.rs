@@ -27,6 +27,11 @@ impl Heartbeat {
     pub(crate) fn has_silent_witnesses(&self) -> bool {
         !self.silent.is_empty()
     }
+
+    /// Whether the node's own port for calls works, by all signs.
+    pub(crate) fn works(&self) -> bool {
+        self.silent.len() <= self.answering.len()
+    }
 }
 
 #[derive(Copy, Clone, Debug, Default)]

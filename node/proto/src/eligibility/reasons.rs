@@ -268,6 +268,19 @@ reasons! {
                      itself within a minute",
         }),
     }
+    Flapping {
+        code: "flapping",
+        effect: Effect::WithholdsKeys,
+        forwards_calls: true,
+        text: "this node is on probation, because the other members have declared it dead several times: it takes keys \
+               again once it has been steady for a while",
+        diagnosis: Diagnosis::AtOnce(Wording {
+            kind: "flapping",
+            predicate: "takes no keys, because the others keep losing it",
+            advice: "check its network link, and whether its machine pauses. It takes keys by itself once it has been \
+                     steady for a while",
+        }),
+    }
     Preparing {
         code: "preparing",
         effect: Effect::WithholdsKeys,

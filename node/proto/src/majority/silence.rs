@@ -3,46 +3,41 @@
 //! That is quicker than an ejection, and also ends a block between two members. The owner then gives up its keys for a while,
 //! and for as long as its witnesses do not answer it.
 
-use std::time::Duration;
-
-use swimring_membership::{Instant, NodeId};
+use swimring_membership::NodeId;
 
 use super::{Electorate, Majority};
-use crate::eligibility::next_probation;
 use crate::epochs::{EpochId, Owner};
 
-/// A probation ends only after all probes have been answered for so long.
-const PROBED_FOR: Duration = Duration::from_millis(2_500);
-
+/// Whether epochs have dropped this process for its silence.
 #[derive(Debug, Default)]
-pub(super) struct Probation {
-    pub(super) until: Option<Instant>,
-    /// The last epoch that has dropped this process, when it began, and how long the probation was.
-    last: Option<(EpochId, Instant, Duration)>,
+pub(super) struct Dropped {
+    /// The last epoch that has.
+    by: Option<EpochId>,
+    /// Whether the node has yet to begin its probation.
+    is_news: bool,
+    is_on_probation: bool,
 }
 
 impl Majority {
     pub(crate) fn is_on_probation(&self) -> bool {
-        self.probation.until.is_some()
+        self.dropped.is_news || self.dropped.is_on_probation
     }
 
-    /// Some member does not answer on the port for calls, so this node would hold up writes again.
-    pub(crate) fn prolong_probation(&mut self, now: Instant) {
-        if let Some(until) = &mut self.probation.until {
-            *until = (now + PROBED_FOR).max(*until);
+    /// Whether an epoch has dropped this process since the last call.
+    pub(crate) fn poll_dropped(&mut self) -> bool {
+        std::mem::take(&mut self.dropped.is_news)
+    }
+
+    /// Meanwhile, the node does not ask to be an owner again.
+    pub(crate) fn set_on_probation(&mut self, is_on_probation: bool) {
+        self.dropped.is_on_probation = is_on_probation;
+    }
+
+    pub(super) fn note_if_dropped(&mut self) {
+        if let Some(lists) = self.state.lists.as_ref().filter(|lists| lists.silent() == Some(self.process_id)) {
+            let epoch = lists.present_id();
+            self.dropped.is_news |= self.dropped.by.replace(epoch) != Some(epoch);
         }
-    }
-
-    pub(super) fn begin_probation_if_dropped(&mut self, now: Instant) {
-        let Some(lists) = self.state.lists.as_ref().filter(|lists| lists.silent() == Some(self.process_id)) else {
-            return;
-        };
-        let length = match self.probation.last {
-            Some((epoch, ..)) if epoch == lists.present_id() => return,
-            Some((_, at, length)) => next_probation(length, now.since(at)),
-            None => next_probation(Duration::ZERO, Duration::ZERO),
-        };
-        self.probation = Probation { until: Some(now + length), last: Some((lists.present_id(), now, length)) };
     }
 
     /// Removes the owner with the most complaints in this epoch, if the others are a majority. Returns the id of its process.

@@ -37,6 +37,9 @@ impl Driver {
         self.control.report(now, Reason::AwaitsSavedNodes, awaits_nodes);
         let reason = self.control.eligibility().reason();
         let before = std::mem::replace(&mut *self.reason.lock(), reason);
+        if reason != before && reason == Some(Reason::Flapping) {
+            log_event!(self.log, WARN, event = "flapping", "{}", Reason::Flapping.text());
+        }
         if reason != before
             && let Some(refusal) = reason.filter(|reason| reason.protects_epochs())
         {

@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::time::Duration;
 
 use quinn::Connection;
 use swimring_membership::{Incarnation, Instant, InvalidProfile, NodeId, Peer, Profile, StopStage, WorkOffer};
@@ -50,6 +51,8 @@ pub(crate) enum ControlRequest {
     IsJoined(oneshot::Sender<bool>),
     /// Return the peers that cannot be connected to for gossip.
     Unreached(oneshot::Sender<Vec<Peer>>),
+    /// Return for how much longer this node has to be steady, if it is on probation.
+    ProbationLeft(oneshot::Sender<Option<Duration>>),
     /// Return the seeds that keep this node from founding a cluster.
     RefusingSeeds(oneshot::Sender<Vec<SocketAddr>>),
     /// Return the recent refusals between this node and other clusters.
@@ -94,6 +97,7 @@ impl Driver {
             ControlRequest::Report(reason, holds) => self.control.report(now, reason, holds),
             ControlRequest::Publish(done) => self.publish_waiters.push(done),
             ControlRequest::Unreached(reply) => _ = reply.send(self.control.unreached(now).into_iter().collect()),
+            ControlRequest::ProbationLeft(reply) => _ = reply.send(self.control.probation_left(now)),
             ControlRequest::RefusingSeeds(reply) => _ = reply.send(self.control.membership().refusing_seeds()),
             ControlRequest::Seeds(seeds) => {
                 self.control.command(now, |membership| membership.join(now, &seeds));

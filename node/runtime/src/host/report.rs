@@ -1,6 +1,7 @@
 //! The report that this node gives of itself, and the service through which other members ask for it.
 
 use std::sync::{Arc, OnceLock, PoisonError, RwLock, Weak};
+use std::time::Duration;
 
 use bytes::Bytes;
 use swimring_membership::{Founding, NodeId, codec};
@@ -164,6 +165,9 @@ impl Host {
             basics: Some(report),
             ..MemberReport::default()
         };
+        if reason.is_some() {
+            own.probation_s = self.probation_left().await.map(|left| left.as_secs() + 1);
+        }
         if reason == Some(Reason::OtherCluster) {
             own.refusing_seeds = self.refusing_seeds().await;
         } else if let Founding::Awaits(seeds) = view.founding() {
@@ -184,6 +188,12 @@ impl Host {
         // The node that asks compares this with the middle of the time that it has waited.
         basics.clock_ms = began.midpoint(self.unix_ms()) + sabotage::clock_error_ms();
         own
+    }
+
+    async fn probation_left(&self) -> Option<Duration> {
+        let (reply, left) = oneshot::channel();
+        self.ask(ControlRequest::ProbationLeft(reply)).await;
+        left.await.ok().flatten()
     }
 
     /// Empty if the node has ended.
