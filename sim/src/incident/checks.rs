@@ -17,6 +17,7 @@ mod loss_rules;
 mod majority;
 mod owners;
 mod planned;
+mod probation;
 mod reporting;
 mod rollbacks;
 mod slow_disks;
@@ -31,6 +32,7 @@ pub(crate) fn check(history: &mut History, settings: Settings) -> Findings {
     let mut findings = Findings::default();
     let mut allowed = availability::check(&run, &mut findings);
     planned::check(&run, &mut findings);
+    probation::check(&run, &mut findings);
     let judged = values::check(&run, &misses, &mut findings);
     if settings.has_majority_rule {
         majority::check(&run, &mut findings);

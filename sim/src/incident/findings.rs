@@ -50,6 +50,8 @@ described! {
         Recovers: "without faults, the nodes settle",
         ShutdownEnds: "a graceful shutdown ends",
         HealthyStays: "only a node with a stuck runtime or bad links for calls is ejected",
+        FairProbation: "only a node that was twice cut off from a working majority is on probation for its removals",
+        FlappingIsCheap: "after a node's second removal, its flapping link holds others up for under 5 % of the time",
         GapsClose: "no gap remains unless values are missing",
         Reachable: "at the end, a key with acknowledged writes is refused only if a rule allows it",
         ReadsAreFresh: "an operation misses an earlier write only if a rule allows it",
@@ -191,6 +193,8 @@ impl Property {
             | Self::Recovers
             | Self::ShutdownEnds
             | Self::HealthyStays
+            | Self::FairProbation
+            | Self::FlappingIsCheap
             | Self::GapsClose
             | Self::Reachable
             | Self::VotersFollow
