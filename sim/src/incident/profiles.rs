@@ -11,13 +11,14 @@ mod caches;
 mod clusters;
 pub(crate) mod descriptions;
 mod disks;
+mod flapping;
 mod moves;
 mod overlap;
 mod owners;
 mod partitions;
 mod vpn;
 
-pub(crate) const NAMES: [&str; 17] = [
+pub(crate) const NAMES: [&str; 19] = [
     "partitions",
     "majority",
     "disks",
@@ -35,6 +36,8 @@ pub(crate) const NAMES: [&str; 17] = [
     "owners",
     "clusters",
     "vpn",
+    "flapping-default",
+    "flapping-majority",
 ];
 
 /// # Panics
@@ -60,6 +63,8 @@ pub(crate) fn draw(profile: &str, seed: u64) -> Script {
         "owners" => owners::draw(&mut draft),
         "clusters" => clusters::draw(&mut draft),
         "vpn" => vpn::draw(&mut draft),
+        "flapping-default" => flapping::draw(&mut draft, Mode::AllSidesServe),
+        "flapping-majority" => flapping::draw(&mut draft, Mode::Majority),
         other => panic!("there is no profile {other}"),
     }
     let text = draft.lines.join("\n");

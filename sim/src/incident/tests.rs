@@ -11,6 +11,7 @@ mod ejection;
 mod failover;
 mod founding;
 mod known_faults;
+mod probation;
 mod room;
 mod sizes;
 mod upgrades;

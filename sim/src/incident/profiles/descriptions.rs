@@ -19,6 +19,8 @@ pub(crate) const DESCRIPTIONS: &[(&str, &str)] = &[
     ("owners", "Requests for services, routers and the front door in majority mode, while short partitions move"),
     ("clusters", "Two clusters with one token and the same names, which swap addresses and nodes"),
     ("vpn", "A cluster whose VPN restarts on some or all machines, also while nodes start"),
+    ("flapping-default", "The link of one or two nodes, or the whole network, fails five to seven times"),
+    ("flapping-majority", "Like `flapping-default`, in majority mode"),
 ];
 
 #[cfg(test)]
