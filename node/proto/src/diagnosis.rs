@@ -17,6 +17,7 @@ mod certificates;
 mod clusters;
 mod deaths;
 mod effects;
+mod failure_domains;
 mod impairments;
 mod jobs;
 mod kinds;
@@ -120,7 +121,9 @@ impl Survey {
         found.extend(self.expiring_certificates());
         found.extend(self.views());
         found.extend(self.loopback());
+        found.extend(self.joiners_without_room());
         found.extend(self.faulty_members(&found));
+        found.extend(self.lack_of_owners());
         found.extend(self.joining());
         found.extend(self.missing());
         found.extend(self.full_stores());
@@ -147,6 +150,7 @@ impl Survey {
         found.extend(self.troubled_requests());
         found.extend(self.uneven_load());
         found.extend(self.mixed_releases());
+        found.extend(self.critical_domains());
         if let Some(at) = found.iter().position(|found| found.kind == "seed_empty") {
             let cause = found.remove(at);
             put_first(&mut found, cause, "correct the seeds first");

@@ -17,6 +17,8 @@ pub mod breaker;
 #[doc(hidden)]
 pub mod bursts;
 #[doc(hidden)]
+pub mod capacity;
+#[doc(hidden)]
 pub mod compat;
 pub mod control;
 #[doc(hidden)]
@@ -64,8 +66,6 @@ pub mod rebalancing;
 pub mod report;
 #[doc(hidden)]
 pub mod requests;
-#[doc(hidden)]
-pub mod reserve;
 #[doc(hidden)]
 pub mod response_times;
 #[doc(hidden)]

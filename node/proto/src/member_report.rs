@@ -394,6 +394,9 @@ pub struct MemoryUse {
     pub fill_percent: Option<u16>,
     /// Keys and values with their overhead, including replicas.
     pub values: u64,
+    /// At so much memory for `values`, the budget stops the writes of clients. `None`: it has no budget, or runs 0.1.6.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub values_max: Option<u64>,
     /// Including receipts.
     pub tombstones: u64,
     /// The changes that wait for the disk or for replicas.

@@ -11,6 +11,7 @@ use swimring_forwarder::{Outcome, Why};
 use swimring_membership::ordered::{sort, sort_by, sort_by_key};
 use swimring_membership::{NodeId, Peer, State};
 
+use crate::capacity::Seat;
 use crate::diagnosis::{Death, Difference, Survey, SurveyedMember, ViewGroup, infer_release};
 use crate::member_report::MemberReport;
 use crate::report::{Finding, Question, Report, Unreachable};
@@ -229,6 +230,9 @@ pub fn conclude(view: &View, mut first: Answers, second: Answers, dead: Vec<Deat
             state: member.state,
             phase: member.record.phase(),
             share: shares.get(&id).copied().unwrap_or_default(),
+            seat: Seat { weight: profile.weight, zone: profile.zone.clone() },
+            has_weight: member.record.service_weight() > 0,
+            is_first_process: member.incarnation.boot == 1,
             calls: profile.calls.to_string(),
             answered: first.contains_key(&id),
             report: first.remove(&id).unwrap_or_default(),
@@ -249,7 +253,7 @@ pub fn conclude(view: &View, mut first: Answers, second: Answers, dead: Vec<Deat
     });
     let mut members: Vec<SurveyedMember> = members.collect();
     sort_by(&mut members, |one, other| one.name.cmp(&other.name));
-    Survey { me: name(view, me).unwrap_or_default(), members, dead, views, expected }
+    Survey { me: name(view, me).unwrap_or_default(), members, dead, views, expected, required: expected }
 }
 
 impl Report {

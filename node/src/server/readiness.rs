@@ -7,6 +7,7 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::routing::get;
 use serde::{Deserialize, Serialize};
+use swimring_membership::Member;
 use swimring_runtime::losses::LostMember;
 use swimring_values::store::Store;
 use tokio_util::sync::CancellationToken;
@@ -134,6 +135,9 @@ fn problem(node: &Swimring, departure: &Departure) -> Option<&'static str> {
     }
     if let Some(reason) = node.host.calls().why_not_ready() {
         return Some(reason.text());
+    }
+    if !node.view().members().any(Member::serves) {
+        return Some("no member owns keys: each has the weight 0, is cordoned or is not ready");
     }
     // Only the initial hand-over counts: later, a node stays ready while values move.
     let is_complete = node.values.store().is_none_or(Store::was_complete);

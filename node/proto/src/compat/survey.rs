@@ -6,6 +6,7 @@ use std::time::Duration;
 use swimring_forwarder::Outcome;
 use swimring_membership::{NodeId, Phase, State};
 
+use crate::capacity::Seat;
 use crate::diagnosis::{Death, Problem, Survey, SurveyedMember, ViewGroup};
 use crate::member_report::{LostValues, MemberReport};
 use crate::report::{Question, Report};
@@ -54,8 +55,8 @@ pub struct Situation {
 }
 
 impl From<Survey> for Situation {
-    fn from(Survey { me, members, dead, views, expected }: Survey) -> Self {
-        let seen = |SurveyedMember { name, state, phase, share, calls, answered, report, reached_by }| MemberSeen {
+    fn from(Survey { me, members, dead, views, expected, .. }: Survey) -> Self {
+        let seen = |SurveyedMember { name, state, phase, share, calls, answered, report, reached_by, .. }| MemberSeen {
             name,
             state,
             phase,
@@ -77,12 +78,17 @@ impl Situation {
             state,
             phase,
             share,
+            // The frozen type has neither weights nor zones.
+            seat: Seat { weight: (share * f64::from(u16::MAX)) as u16, zone: None },
+            has_weight: true,
+            is_first_process: false,
             calls,
             answered,
             report: report.into(),
             reached_by,
         };
-        let mut survey = Survey { me, members: members.into_iter().map(surveyed).collect(), dead, views, expected };
+        let members = members.into_iter().map(surveyed).collect();
+        let mut survey = Survey { me, members, dead, views, expected, required: expected };
         // The basics tell of a loss only by their toll, and name no members.
         let is_over = !survey.dead.iter().any(|death| survey.is_news(death));
         if let Some(impact) = survey.death_impact().filter(|impact| impact.loses_values && is_over) {

@@ -45,7 +45,7 @@ impl Control {
                 !self.membership.is_joined() && matches!(self.membership.founding(), Founding::Awaits(_))
             }
             // Until then, the phase of a joiner says that the node does not know the members.
-            Reason::NotReady => is_reported && self.membership.is_joined(),
+            Reason::NotReady | Reason::KeptCordon => is_reported && self.membership.is_joined(),
             Reason::SeedsSilent => !self.membership.is_joined(),
             Reason::StuckRuntime => fault() == Some(Fault::StuckRuntime),
             Reason::BlockedPort => fault() == Some(Fault::BlockedPort),
@@ -56,6 +56,7 @@ impl Control {
             Reason::Unreached => !self.reach.may_own(),
             Reason::CrashLoop => self.probation.cause() == Some(Cause::Crashes),
             Reason::Flapping => self.probation.cause() == Some(Cause::Removals),
+            Reason::NoRoom => is_reported && self.membership.record().phase() != Phase::Ready && self.others_own_keys(),
             Reason::Preparing => self.is_preparing(is_reported),
             Reason::Unconfirmed => is_reported || !self.membership.is_confirmed() || !self.ejection.may_serve(),
         }

@@ -1,16 +1,21 @@
-//! Whether the values would fit into one member less, as they must during a rollout or after a crash.
+//! Whether the values would fit into one member less, as they must during a rollout or after a crash, and why a joiner
+//! has no room for its share.
 
 use super::{Problem, Severity, Survey, SurveyedMember, kinds, names, problem};
-use crate::reserve::fill_without_largest;
+use crate::eligibility::Reason;
 
 impl Survey {
     pub(super) fn lack_of_reserve(&self) -> Option<Problem> {
         // Values that move are counted twice.
-        if self.data().any(|data| data.offering > 0) || self.members.iter().any(SurveyedMember::prefills) {
+        let are_moving = self.data().any(|data| data.offering > 0) || self.members.iter().any(SurveyedMember::prefills);
+        // Members of 0.1.4 and earlier do not say how many copies they keep.
+        let knows_copies = self.reports().any(|(_, report)| report.copies.is_some());
+        if are_moving || !knows_copies || !self.has_values() {
             return None;
         }
-        let all = self.members.iter().filter_map(|member| Some((&member.name, self.fill_with_one_less(member)?)));
-        let (members, fills): (Vec<&String>, Vec<f64>) = all.filter(|(_, fill)| *fill > 1.0).unzip();
+        let census = self.census();
+        let overflowing = census.fills_without_one().into_iter().filter(|(_, fill)| *fill > 1.0);
+        let (members, fills): (Vec<&String>, Vec<f64>) = overflowing.unzip();
         let percent = 100.0 * fills.into_iter().reduce(f64::max)?;
         let text = format!(
             "the values do not fit into one member less: {} would be up to {percent:.0} % full",
@@ -20,12 +25,28 @@ impl Survey {
         Some(problem(Severity::Warning, kinds::NO_RESERVE, &members, text, advice))
     }
 
-    /// The fraction of its limits that a member would hold without the largest other one. `None` if it would get no more values.
-    fn fill_with_one_less(&self, member: &SurveyedMember) -> Option<f64> {
-        let data = member.report.basics.as_ref()?.data.as_ref()?;
-        let others = self.members.iter().filter(|other| other.name != member.name && other.share > 0.0);
-        let shares = Vec::from_iter(others.map(|other| other.share));
-        fill_without_largest(data, member.report.copies?, member.share, &shares)
+    pub(super) fn joiners_without_room(&self) -> Vec<Problem> {
+        let refused = self.members.iter().filter(|member| member.reason() == Some(Reason::NoRoom));
+        refused.map(|member| self.explain_lack_of_room(member)).collect()
+    }
+
+    fn explain_lack_of_room(&self, joiner: &SurveyedMember) -> Problem {
+        let SurveyedMember { name, seat, .. } = joiner;
+        let holding = self.census().holding_of_joiner(name, seat);
+        let share = 100.0 * holding.share;
+        let fill = 100.0 * holding.fill.unwrap_or_default();
+        let mut text =
+            format!("{name} takes no keys: it would hold {share:.0} % of the values, and be {fill:.0} % full");
+        let is_alone_in_zone = self.owners().all(|owner| owner.seat.zone != seat.zone);
+        let advice = if is_alone_in_zone && share > 99.0 {
+            text += ", because it is alone in its zone";
+            "start a second member in its zone, and both take keys if they fit together. Or restart it with the --zone of the \
+             others. `swimring ring --zone NAME:ZONE` previews a change"
+        } else {
+            "lower its weight with `swimring weigh NAME WEIGHT`, or raise its --memory, or --max-entries and --max-memory. It \
+             takes keys by itself once its share fits"
+        };
+        problem(Severity::Error, kinds::NO_ROOM, [name], text, advice)
     }
 }
 
@@ -51,6 +72,17 @@ mod tests {
         assert_eq!(holding(66, 1, false).problems(), []);
         assert_eq!(holding(68, 1, false).problems()[0].kind, "no_reserve");
         assert!(holding(68, 1, false).restart_blockers().is_empty());
+    }
+
+    #[test]
+    fn the_last_two_members_of_a_zone_need_room_for_all_values() {
+        let mut survey = holding(55, 1, false);
+        survey.members.push(SurveyedMember { name: "d".into(), ..survey.members[0].clone() });
+        assert_eq!(survey.lack_of_reserve(), None);
+        for member in &mut survey.members[2..] {
+            member.seat.zone = Some("east".into());
+        }
+        assert_eq!(survey.lack_of_reserve().unwrap().members, ["a", "b", "c", "d"]);
     }
 
     #[test]

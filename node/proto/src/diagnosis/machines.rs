@@ -15,7 +15,8 @@ struct Logged<'a> {
 }
 
 /// Events of the log that other rules report, with more detail.
-const WITH_OWN_RULE: [&str; 5] = ["flapping", "seed_refuses", "join_failed", "values_lost", "cannot_follow_epochs"];
+const WITH_OWN_RULE: [&str; 6] =
+    ["flapping", "no_room", "seed_refuses", "join_failed", "values_lost", "cannot_follow_epochs"];
 
 impl Survey {
     /// Findings of several members count as one problem if they have the same kind and subject.

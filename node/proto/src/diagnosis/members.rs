@@ -67,6 +67,17 @@ impl Survey {
         self.slow_starts()
     }
 
+    /// Members that are joining have other rules.
+    pub(super) fn lack_of_owners(&self) -> Option<Problem> {
+        if self.members.iter().any(|member| member.has_weight && member.phase != Phase::Draining) {
+            return None;
+        }
+        let text =
+            "no member owns keys, so all requests for keys fail: each has the weight 0, is cordoned or is not ready";
+        let advice = "start a member with a weight, or use `swimring weigh NAME 1` or `swimring uncordon NAME`";
+        Some(problem(Severity::Error, kinds::NO_OWNERS, NO_MEMBERS, text.into(), advice))
+    }
+
     pub(super) fn draining(&self) -> Vec<Problem> {
         let draining = self.members.iter().filter(|member| member.phase == Phase::Draining);
         let draining = draining.filter(|member| member.reason() != Some(Reason::NotReady));

@@ -6,8 +6,8 @@ use super::{Problem, Severity, Survey, SurveyedMember, duration, kinds, problem}
 use crate::eligibility::{Diagnosis, Reason, Wording};
 
 /// A member that has not joined after this many seconds needs help.
-const JOINS_WITHIN_S: u64 = 30;
-const RELEASES_WITHOUT_REASONS: [&str; 6] = ["<0.1.2", "0.1.0", "0.1.1", "0.1.2", "0.1.3", "0.1.4"];
+pub(super) const JOINS_WITHIN_S: u64 = 30;
+pub(super) const RELEASES_WITHOUT_REASONS: [&str; 6] = ["<0.1.2", "0.1.0", "0.1.1", "0.1.2", "0.1.3", "0.1.4"];
 
 const OF_LATER_RELEASE: Wording = Wording {
     kind: "joining",

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use swimring_membership::{Phase, State};
 
+use crate::capacity::{Census, Seat};
 use crate::member_report::MemberReport;
 use crate::report::Report;
 
@@ -20,6 +21,12 @@ pub struct SurveyedMember {
     pub phase: Phase,
     /// The fraction of all keys that it owns, from 0 to 1.
     pub share: f64,
+    /// Its weight in the ring, and its zone, whether or not it takes keys.
+    pub seat: Seat,
+    /// Whether it has a weight, in the ring or only for its services.
+    pub has_weight: bool,
+    /// Whether the cluster has known no earlier process of this name.
+    pub is_first_process: bool,
     /// Its address for calls.
     pub calls: String,
     /// Whether it has answered at all.
@@ -80,6 +87,8 @@ pub struct Survey {
     pub views: Vec<ViewGroup>,
     /// How many members there should be.
     pub expected: usize,
+    /// The asking node's `--expect`. `expected` may also count further members that are here.
+    pub required: usize,
 }
 
 impl Survey {
@@ -95,6 +104,16 @@ impl Survey {
         {
             slowest.key = None;
         }
+    }
+
+    /// The owners, and what the stores of all members hold.
+    pub fn census(&self) -> Census {
+        Census::new(self.owners().map(|member| (member.name.clone(), member.seat.clone())).collect(), self.reports())
+    }
+
+    /// The members that own keys of the ring.
+    pub(super) fn owners(&self) -> impl Iterator<Item = &SurveyedMember> {
+        self.members.iter().filter(|member| member.share > 0.0)
     }
 
     /// The report of each member, with its name.

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use swimring_membership::{Phase, State};
 
 use super::*;
+use crate::capacity::Seat;
 use crate::member_report::{LostValues, MajorityReport, MemberReport};
 use crate::report::{DeathImpact, Finding, Report, Unreachable};
 
@@ -25,6 +26,9 @@ pub(super) fn member(name: &str) -> SurveyedMember {
         state: State::Alive,
         phase: Phase::Ready,
         share: 0.333,
+        seat: Seat { weight: 1, zone: None },
+        has_weight: true,
+        is_first_process: true,
         calls: format!("{name}:1"),
         answered: true,
         report: Some(report).into(),
@@ -35,7 +39,7 @@ pub(super) fn member(name: &str) -> SurveyedMember {
 pub(super) fn healthy() -> Survey {
     let members = ["a", "b", "c"].map(member).to_vec();
     let view = ViewGroup { view: "1".into(), members: vec!["a".into(), "b".into(), "c".into()], differences: vec![] };
-    Survey { me: "a".into(), members, dead: Vec::new(), views: vec![view], expected: 3 }
+    Survey { me: "a".into(), members, dead: Vec::new(), views: vec![view], expected: 3, required: 3 }
 }
 
 /// A healthy cluster whose first members report this besides their basics.

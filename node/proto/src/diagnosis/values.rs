@@ -1,8 +1,8 @@
 //! What is wrong with the values of a cluster: those that died with members, copies that are missing, disks, and full stores.
 
 use super::{NEARLY_FULL, Problem, Severity, Survey, duration, kinds, names, problem};
+use crate::capacity::fill;
 use crate::report::{DataCounts, Report, SavingReport};
-use crate::reserve::fill;
 
 impl Survey {
     pub(super) fn data(&self) -> impl Iterator<Item = &DataCounts> {

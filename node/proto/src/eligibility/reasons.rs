@@ -159,6 +159,13 @@ reasons! {
         text: "this node leaves",
         diagnosis: Diagnosis::Elsewhere,
     }
+    KeptCordon {
+        code: "kept_cordon",
+        effect: Effect::Drains,
+        forwards_calls: true,
+        text: "this node is cordoned, also across restarts, until an operator uncordons it",
+        diagnosis: Diagnosis::Elsewhere,
+    }
     Cordoned {
         code: "cordoned",
         effect: Effect::Drains,
@@ -280,6 +287,14 @@ reasons! {
             advice: "check its network link, and whether its machine pauses. It takes keys by itself once it has been \
                      steady for a while",
         }),
+    }
+    NoRoom {
+        code: "no_room",
+        effect: Effect::WithholdsKeys,
+        forwards_calls: true,
+        text: "this node takes no keys, because its share of the values would not fit: lower its weight, raise its \
+               memory, or start a second node in its zone",
+        diagnosis: Diagnosis::Elsewhere,
     }
     Preparing {
         code: "preparing",

@@ -86,6 +86,7 @@ impl<W> Replica<W> {
             budget: entries.budget.bytes().map(|bytes| bytes as u64),
             fill_percent: entries.budget.bytes().map(|_| percent as u16),
             values: entries.sums.values.memory as u64,
+            values_max: entries.budget.bytes().map(|_| entries.budget.usual_limit() as u64),
             tombstones: entries.sums.tombstones.memory as u64,
             logs: self.log_bytes() as u64,
             transfers: self.transfer_bytes() as u64,

@@ -6,9 +6,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use swimring_membership::{Instant, NodeId};
+use swimring_proto::capacity::{Layout, Seat};
 use swimring_proto::member_report::MemoryUse;
-use swimring_proto::reserve::growth_without_largest;
-use swimring_ring::Ring;
+use swimring_ring::{Ring, RingMember};
 
 use super::pool::Pool;
 use super::{Held, Store};
@@ -120,17 +120,18 @@ impl Store {
     }
 
     /// Under epochs, a holder cannot refuse a replica. So a complete cluster keeps room for those of one member.
+    ///
+    /// This leaves zones out. With them, some stores would have to stop at half of what they hold today.
     pub(super) fn takeover_growth(&self, me: NodeId, chosen: Option<&Chosen>) -> f64 {
         let expected = self.settings().expected;
         let complete = chosen.filter(|chosen| chosen.lists.is_settled() && chosen.ring.members().len() >= expected);
-        complete.and_then(|chosen| growth_in(&chosen.ring, me, chosen.lists.copies())).unwrap_or(1.0)
+        let without_zone = |member: &RingMember| Seat { weight: member.weight, zone: None };
+        complete.and_then(|chosen| growth_in(&chosen.ring, me, chosen.lists.copies(), without_zone)).unwrap_or(1.0)
     }
 }
 
-/// By which factor the store of `me` would grow without the largest other member of a ring.
-pub(super) fn growth_in(ring: &Ring, me: NodeId, copies: u8) -> Option<f64> {
+/// By which factor the store of `me` would grow at the most, without one other member of a ring.
+pub(super) fn growth_in(ring: &Ring, me: NodeId, copies: u8, seat_of: fn(&RingMember) -> Seat) -> Option<f64> {
     let own = ring.members().iter().find(|member| member.id == me)?;
-    let others = ring.members().iter().filter(|member| member.id != me);
-    let weights = Vec::from_iter(others.map(|member| f64::from(member.weight)));
-    growth_without_largest(copies, own.weight.into(), &weights)
+    Layout::new(ring.members().iter().map(seat_of), copies).growth_without_one(&seat_of(own))
 }

@@ -1,8 +1,8 @@
 //! What a store tells operators about rebalancing: its progress, and whether it has room for the next one.
 
+use swimring_proto::capacity::fill;
 use swimring_proto::rebalancing::{Outstanding, Rebalancing};
 use swimring_proto::report::DataCounts;
-use swimring_proto::reserve::fill;
 use swimring_runtime::telemetry::metrics;
 
 use super::memory::growth_in;
@@ -38,9 +38,13 @@ impl Store {
     }
 
     fn failover_fill(&self, counts: &DataCounts) -> Option<f64> {
+        // This runs once a second, also at an idle node.
+        if counts.evicts || counts.entries == 0 {
+            return None;
+        }
         let calls = self.calls()?;
         let view = calls.view();
-        let growth = growth_in(view.value_ring(), view.me().node, self.most_copies()?)?;
-        (!counts.evicts).then(|| growth * fill(counts))
+        let growth = growth_in(view.value_ring(), view.me().node, self.most_copies()?, |member| member.into())?;
+        Some(growth * fill(counts))
     }
 }
