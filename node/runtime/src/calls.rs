@@ -45,7 +45,6 @@ pub use self::load::ServedCounter;
 use self::local::{CallerThreads, LocalStart};
 use self::long_streams::LongStreams;
 pub use self::options::CallOptions;
-use self::preparing::prepare;
 use self::refusing::refused;
 use self::retry_budget::RetryBudget;
 pub(crate) use self::routing::Routing;
@@ -56,7 +55,6 @@ use crate::bodies::EndOnDrop;
 use crate::gossip::{Input, PublishedReason, ToDial};
 use crate::majority::MajorityState;
 use crate::member_state::MemberState;
-use crate::publisher::Published;
 use crate::service::{self, HandlerError, HandlerResult, Services};
 use crate::telemetry::event_log::EventLog;
 use crate::telemetry::requests::Requests;
@@ -81,7 +79,6 @@ mod local;
 pub mod long_streams;
 mod options;
 mod peer_link;
-mod preparing;
 mod reader;
 mod readiness;
 mod refusing;
@@ -220,7 +217,6 @@ pub(crate) struct CallsStart {
     pub(crate) majority: Option<Arc<MajorityState>>,
     pub(crate) control: mpsc::Sender<Input>,
     pub(crate) to_dial: ToDial,
-    pub(crate) published: Published,
     pub(crate) services: Services,
     pub(crate) requests: Arc<Requests>,
     pub(crate) long_streams: LongStreams,
@@ -262,7 +258,6 @@ impl Calls {
         calls.spawn(run_upkeep(Arc::clone(&calls)));
         calls.spawn(run_heartbeat(Arc::clone(&calls)));
         calls.spawn(dial_on_request(Arc::clone(&calls), start.to_dial));
-        calls.spawn(prepare(Arc::clone(&calls), start.published));
         calls.spawn(run_deadlines(Arc::clone(&calls)));
         calls
     }

@@ -131,6 +131,8 @@ pub(crate) struct Gossip {
     pub(crate) write_timer: Arc<Lock<WriteTimer>>,
     /// `None` unless the node is cordoned.
     pub(crate) cordon: Lock<Option<Cordon>>,
+    /// `None` unless an operator has cordoned the node beyond its restarts.
+    pub(crate) kept_cordon: Lock<Option<Cordon>>,
     /// `None` unless the application is not ready.
     pub(crate) not_ready: Lock<Option<Cordon>>,
     /// Where both ports report their ICMP errors.
@@ -198,6 +200,7 @@ pub(crate) fn start(start: GossipStart) -> io::Result<(Gossip, ToDial)> {
         met_other_ca_at: Arc::default(),
         write_timer: Arc::clone(start.state.write_timer()),
         cordon: Lock::default(),
+        kept_cordon: Lock::default(),
         not_ready: Lock::default(),
         closed_ports: closed_ports(Clock::new(Arc::clone(&start.system)), inbox.downgrade()),
     };

@@ -19,6 +19,7 @@ pub use self::address::{Advertise, Place};
 pub use self::call_request::{CALL_TIMEOUT, CallRequest};
 pub use self::fan_out::{CALLS_AT_ONCE_MAX, Gathered, OWNERS_MAX};
 pub use self::fences::FenceTooHigh;
+pub use self::orders::{Order, OrderError, ProcessControls};
 use self::renewal::Renewal;
 use self::report::Reporters;
 pub use self::report::timestamp;
@@ -35,6 +36,7 @@ use crate::development::Registry;
 pub use crate::gossip::NameLost;
 use crate::gossip::{ControlRequest, Gossip, Input};
 use crate::keeper::Keeper;
+use crate::lock::Lock;
 use crate::losses::LostMember;
 use crate::publisher::{RingChange, listen};
 use crate::telemetry::event_log::EventLog;
@@ -54,9 +56,12 @@ mod informing;
 mod leaving;
 mod majority;
 mod offers;
+mod orders;
+mod preparing;
 mod renewal;
 mod report;
 pub mod report_json;
+mod room;
 mod seeds;
 mod start;
 mod start_error;
@@ -88,6 +93,7 @@ struct Parts {
     /// Recent warnings of this node, for the reports that other members ask for.
     journal: Journal,
     reporters: Reporters,
+    process_controls: Lock<ProcessControls>,
     /// The secret of the cluster.
     secret: [u8; 32],
     started: Instant,

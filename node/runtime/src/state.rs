@@ -15,6 +15,7 @@ use swimring_proto::affiliation::Memory;
 use swimring_proto::control::Control;
 use swimring_proto::jobs;
 use swimring_proto::majority::Remembered;
+use tokio::sync::oneshot;
 
 use self::writer::Writer;
 use crate::lock::Lock;
@@ -68,6 +69,9 @@ struct Stored {
     /// What the record of the last process said.
     #[serde(default)]
     base_lease: BaseLease,
+    /// Whether an operator has cordoned the node with `--keep`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    keeps_cordon: bool,
     /// The records of the cluster's jobs.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     jobs: Vec<jobs::Record>,
@@ -229,6 +233,16 @@ impl State {
         }
     }
 
+    pub(crate) fn keeps_cordon(&self) -> bool {
+        self.stored.keeps_cordon
+    }
+
+    /// `stored` learns whether that has reached the disk.
+    pub(crate) fn store_cordon(&mut self, is_kept: bool, stored: oneshot::Sender<bool>) {
+        self.stored.keeps_cordon = is_kept;
+        self.writer.submit(self.stored.clone(), Some(stored));
+    }
+
     pub(crate) fn jobs(&self) -> Vec<jobs::Record> {
         self.stored.jobs.clone()
     }
@@ -261,7 +275,7 @@ impl State {
     /// Passes the state to the writer if it is new, or to find out whether a failed or slow disk has recovered.
     fn submit(&mut self, is_new: bool) {
         if is_new || self.writer.has_failed() || self.write_timer().lock().was_last_slow() {
-            self.writer.submit(self.stored.clone());
+            self.writer.submit(self.stored.clone(), None);
         }
     }
 }

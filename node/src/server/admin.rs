@@ -5,6 +5,7 @@
 
 mod address;
 pub(crate) mod embedded;
+mod orders;
 mod token;
 
 use std::collections::BTreeMap;
@@ -21,9 +22,9 @@ use axum::{Json, Router};
 use serde::{Deserialize, Serialize};
 use swimring_membership::ordered::sort_by;
 use swimring_membership::{Member, Phase, State as MemberState};
+use swimring_runtime::host::ProcessControls;
 
 pub use self::address::{AdminAddress, AdminListener};
-use super::cordon::{cordon_unless_last, has_successor};
 use super::kv::Store;
 pub use super::largest::{Large, Largest};
 use super::overview::Overviews;
@@ -190,11 +191,7 @@ impl Admin {
             .route("/members", get(members))
             .route("/lookup", get(lookup))
             .route("/health", get(health))
-            .route("/leave", post(leave))
-            .route("/cordon", post(cordon))
-            .route("/uncordon", post(uncordon))
-            .route("/weigh", post(weigh))
-            .route("/log", post(log))
+            .merge(orders::router())
             .route("/data", get(data))
             .route("/data/resume", post(resume))
             .route("/data/give-up", post(give_up))
@@ -218,6 +215,8 @@ impl Admin {
     /// # Errors
     /// If the file for the token cannot be written. Clients that use TCP need that token.
     pub fn serve(self, listener: AdminListener, token_file: &Path) -> io::Result<AdminAddress> {
+        let leave = self.obeys_leave.then(|| self.departure.wanted.clone());
+        self.node.host.set_process_controls(ProcessControls { leave, log: self.log.clone() });
         match listener {
             AdminListener::Socket(listener, path) => {
                 self.node.host.register_admin_socket(&path)?;
@@ -346,62 +345,6 @@ async fn health(State(admin): State<Admin>) -> Json<HealthReport> {
     Json(HealthReport::of(&admin.node, admin.expect, &admin.departure))
 }
 
-#[derive(Deserialize)]
-struct Force {
-    #[serde(default)]
-    force: bool,
-}
-
-async fn cordon(State(admin): State<Admin>, Query(Force { force }): Query<Force>) -> Response {
-    if force {
-        admin.node.cordon(true).await;
-    } else if !cordon_unless_last(&admin.node).await {
-        return (StatusCode::CONFLICT, LAST_OWNER).into_response();
-    }
-    StatusCode::NO_CONTENT.into_response()
-}
-
-/// The error for cordoning the last owner.
-const LAST_OWNER: &str = "not cordoned: no other live member takes keys of the ring, or of one of this node's services, so calls would fail; start another node \
-    first, or use --force\n";
-
-async fn uncordon(State(admin): State<Admin>) -> StatusCode {
-    admin.node.cordon(false).await;
-    StatusCode::NO_CONTENT
-}
-
-/// The error for giving all keys of the last owner up.
-const NO_SUCCESSOR: &str = "not changed: no other live member takes keys, so every call for a key would fail; start another node \
-    first\n";
-
-#[derive(Deserialize)]
-struct Weight {
-    weight: u16,
-}
-
-async fn weigh(State(admin): State<Admin>, Query(Weight { weight }): Query<Weight>) -> Response {
-    if weight == 0 && !has_successor(&admin.node).await {
-        return (StatusCode::CONFLICT, NO_SUCCESSOR).into_response();
-    }
-    match admin.node.update_profile(move |profile| profile.weight = weight).await {
-        Ok(()) => StatusCode::NO_CONTENT.into_response(),
-        Err(problem) => (StatusCode::BAD_REQUEST, format!("{problem}\n")).into_response(),
-    }
-}
-
-#[derive(Deserialize)]
-struct Level {
-    level: String,
-}
-
-async fn log(State(admin): State<Admin>, Query(Level { level }): Query<Level>) -> Response {
-    match admin.log.as_ref().map(|change| change(&level)) {
-        Some(Ok(())) => StatusCode::NO_CONTENT.into_response(),
-        Some(Err(problem)) => (StatusCode::BAD_REQUEST, problem + "\n").into_response(),
-        None => (StatusCode::NOT_FOUND, "the log of this node cannot be changed\n").into_response(),
-    }
-}
-
 /// The response to `data`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -476,23 +419,4 @@ async fn keys(State(admin): State<Admin>, Query(PageStart { from }): Query<PageS
 pub fn metrics_router<S: Clone + Send + Sync + 'static>(render: Arc<Render>) -> Router<S> {
     let page = async move || ([(header::CONTENT_TYPE, "text/plain; version=0.0.4")], render());
     Router::new().route("/metrics", get(page))
-}
-
-#[derive(Deserialize)]
-struct Wait {
-    #[serde(default)]
-    wait: bool,
-}
-
-async fn leave(State(admin): State<Admin>, Query(Wait { wait }): Query<Wait>) -> Response {
-    if !admin.obeys_leave {
-        let text =
-            "this node is part of an application, and leaves when that stops: stop the application, or use `cordon`\n";
-        return (StatusCode::CONFLICT, text).into_response();
-    }
-    admin.departure.wanted.cancel();
-    if wait {
-        admin.departure.over.cancelled().await;
-    }
-    StatusCode::NO_CONTENT.into_response()
 }

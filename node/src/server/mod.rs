@@ -2,7 +2,6 @@
 //! readiness checks.
 
 pub mod admin;
-mod cordon;
 pub mod dashboard;
 mod effects;
 pub mod http;

@@ -561,9 +561,9 @@ async fn shut_down(node: &Swimring, clients: ClientShutdown) {
     }
 }
 
-/// Whether a node stays without keys, because it cannot follow the epochs of its cluster.
+/// Whether a node stays without keys, because it cannot follow the epochs of its cluster, or has no room for its share.
 pub(super) fn is_refused(node: &Swimring) -> bool {
-    node.host.calls().why_not_ready().is_some_and(Reason::protects_epochs)
+    node.host.calls().why_not_ready().is_some_and(|reason| reason.protects_epochs() || reason == Reason::NoRoom)
 }
 
 /// Why a node is not settled yet, if it reaches the members `part`.

@@ -268,6 +268,7 @@ fn a_node_that_no_member_can_dial_runs_no_work() {
         cluster.assert_idle(&node, Reason::Unreached).await;
         sleep(25 * SECOND).await;
         assert_status(&node, "joining").await;
+        assert_eq!(driven::restart_blockers(&cluster.nodes[0], 3).await, [""; 0], "the others do not need it");
     });
 }
 

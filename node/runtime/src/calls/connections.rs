@@ -116,7 +116,7 @@ impl Connections {
         self.peers().poll_timeout()
     }
 
-    pub(super) fn has_dials_queued(&self) -> bool {
+    pub(crate) fn has_dials_queued(&self) -> bool {
         self.peers().has_dials_queued()
     }
 
@@ -172,7 +172,7 @@ impl Calls {
     }
 
     /// Dials members that this node will call soon, unless they are connected.
-    pub(super) fn dial_ahead(self: &Arc<Self>, members: &[&Member]) {
+    pub(crate) fn dial_ahead(self: &Arc<Self>, members: &[&Member]) {
         for Member { record, .. } in members {
             let target = Target::Peer(record.peer(), record.profile().calls);
             // The first call finds out if the member cannot be reached.

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use swimring_membership::{NodeId, Peer};
 use swimring_proto::ejection::Heartbeat;
-use swimring_proto::eligibility::Reason;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 
@@ -43,11 +42,6 @@ impl ControlPlane {
 
     pub(super) async fn report_heartbeat(&self, heartbeat: Heartbeat) {
         _ = self.inbox.send(Input::Heartbeat(heartbeat)).await;
-    }
-
-    /// Reports that this node may take keys without letting their calls wait.
-    pub(super) async fn report_prepared(&self) {
-        _ = self.inbox.send(Input::ControlRequest(ControlRequest::Report(Reason::Preparing, false))).await;
     }
 
     pub(super) fn confirm_majority(&self) {

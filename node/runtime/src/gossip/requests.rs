@@ -37,6 +37,8 @@ pub(crate) enum ControlRequest {
     Drain(oneshot::Sender<()>),
     /// Give up the keys while this is true. Answered once the published view says so.
     Cordon(bool, oneshot::Sender<()>),
+    /// Begin or end a cordon that outlasts restarts. Answered with whether that has reached the state directory.
+    KeepCordon(bool, oneshot::Sender<bool>),
     /// Stop waiting for a seed, and begin a cluster. The seeds are still tried afterwards.
     BeginAlone,
     /// Go on with the members that answer although they are no majority. Answered with false if they are one.
@@ -120,6 +122,10 @@ impl Driver {
             ControlRequest::Cordon(cordoned, done) => {
                 self.control.take_keys(now, !cordoned);
                 self.publish_waiters.push(done);
+            }
+            ControlRequest::KeepCordon(is_kept, stored) => {
+                self.control.report(now, Reason::KeptCordon, is_kept);
+                self.state.store_cordon(is_kept, stored);
             }
             ControlRequest::BeginAlone => self.begin_alone(now),
             ControlRequest::ResetMajority(reply) => _ = reply.send(self.reset_majority(now)),

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use futures_util::future::OptionFuture;
-use swimring_membership::StopStage;
+use swimring_membership::{Member, OfferId, State, StopStage};
 use swimring_proto::eligibility::Reason;
 use swimring_proto::winding_down::Cordon;
 use tokio::sync::oneshot;
@@ -24,6 +24,54 @@ impl Host {
 
     pub async fn uncordon(&self) {
         self.cordon(false).await;
+    }
+
+    /// Cordons this node. Returns false if it keeps its keys, because no member would own them and every call would fail.
+    pub(super) async fn cordon_unless_last(&self) -> bool {
+        let view = self.newest_view().await;
+        if !view.member(view.me().node).is_some_and(Member::serves) {
+            // This node has no keys that need a successor.
+            self.cordon(true).await;
+            return true;
+        }
+        if !self.has_successor().await {
+            return false;
+        }
+        self.cordon(true).await;
+        let is_last = !self.has_successor().await;
+        if is_last {
+            // The other owners were cordoned at the same time.
+            self.cordon(false).await;
+        }
+        !is_last
+    }
+
+    /// Whether other live members take this node's keys: those of the ring, and those of each of its services. Uses everything that
+    /// the node knows now, because another owner may have been cordoned a moment ago. Suspects do not count, because they may be dead.
+    pub(super) async fn has_successor(&self) -> bool {
+        let view = self.newest_view().await;
+        let me = view.me().node;
+        let Some(offers) = view.member(me).map(|own| own.record.offers()) else { return true };
+        let is_taken_over = |service: Option<OfferId>| {
+            let routes = view.routes_by_id(service);
+            view.members()
+                .any(|member| member.record.id() != me && member.state == State::Alive && routes.takes_keys(member))
+        };
+        let is_in_ring = offers.services_only_weight.is_none();
+        let mut services = offers.services.iter().flatten();
+        (!is_in_ring || is_taken_over(None)) && services.all(|service| is_taken_over(Some(*service)))
+    }
+
+    /// Begins or ends a cordon that outlasts restarts. Returns whether the state directory has the change.
+    pub(super) async fn keep_cordon(&self, is_kept: bool) -> bool {
+        let cordon = is_kept.then(|| Cordon { since: self.clock().now(), is_hand_over: false });
+        let before = std::mem::replace(&mut *self.0.gossip.kept_cordon.lock(), cordon);
+        if before.is_none() && !is_kept {
+            return true;
+        }
+        let (done, stored) = oneshot::channel();
+        self.ask(ControlRequest::KeepCordon(is_kept, done)).await;
+        stored.await == Ok(true)
     }
 
     /// Tells the other members that this node is about to stop, and still serves its clients.
@@ -48,6 +96,8 @@ impl Host {
     async fn set_cordon(&self, cordon: Option<Cordon>) {
         if cordon.is_some() {
             log_event!(self.log(), INFO, event = "draining", "this node is cordoned: it gives up its keys");
+        } else if self.0.gossip.kept_cordon.lock().is_some() {
+            tracing::info!("{}", Reason::KeptCordon.text());
         } else if self.0.gossip.not_ready.lock().is_some() {
             tracing::info!("this node is not cordoned, and takes keys once its application is ready");
         } else {
@@ -107,6 +157,7 @@ impl Host {
     pub(super) fn present_cordon(&self) -> Option<Cordon> {
         let cordon = *self.0.gossip.cordon.lock();
         let not_ready = *self.0.gossip.not_ready.lock();
-        cordon.into_iter().chain(not_ready).reduce(Cordon::and)
+        let kept = *self.0.gossip.kept_cordon.lock();
+        cordon.into_iter().chain(kept).chain(not_ready).reduce(Cordon::and)
     }
 }

@@ -380,6 +380,7 @@ impl Prepared {
         self.add_service(swimring_proto::work::SERVICE, work.service());
         self.add_service(report::LOAD_SERVICE, report::load_service(answering.clone()));
         self.add_service(informing::SERVICE, informing::service(answering.clone()));
+        self.add_service(super::orders::SERVICE, super::orders::service(answering.clone()));
         let job_records = self.state.jobs();
         self.add_service(work::jobs::SERVICE, work.jobs.service(Clock::new(Arc::clone(self.system()))));
         let local = self.gossip_socket.local_addr();
@@ -394,6 +395,7 @@ impl Prepared {
         answering.set(Arc::downgrade(&host.0)).expect("it is set once");
 
         let started = before_joining(host.clone());
+        host.calls().spawn(super::preparing::prepare(host.clone()));
         work.jobs.start(&host, job_records);
         host.calls().spawn(work::Driver::new(host.clone(), work).run(work_inputs));
         if has_key_tasks {
@@ -491,6 +493,8 @@ impl Prepared {
             control.note_saved_alone();
         }
         control.report(clock.now(), Reason::NotReady, !settings.starts_ready);
+        let keeps_cordon = state.keeps_cordon();
+        control.report(clock.now(), Reason::KeptCordon, keeps_cordon);
         control.withhold_keys(clock.now(), withholds_keys);
         if withholds_keys {
             control.command_majority(clock.now(), |majority| majority.note_saving(found_values));
@@ -517,6 +521,10 @@ impl Prepared {
         })?;
         // An application that has never been ready gets no keys, not even in a stop of all nodes.
         *gossip.not_ready.lock() = (!settings.starts_ready).then(|| Cordon { since: clock.now(), is_hand_over: false });
+        if keeps_cordon {
+            *gossip.kept_cordon.lock() = Some(Cordon { since: clock.now(), is_hand_over: false });
+            log_event!(settings.log, INFO, event = "draining", "{}", Reason::KeptCordon.text());
+        }
         let rng = Rng::new(system.seed());
         let port = Port::open(
             Class::Calls,
@@ -543,7 +551,6 @@ impl Prepared {
             majority,
             control: gossip.inbox.clone(),
             to_dial,
-            published: gossip.published.clone(),
             long_streams: LongStreams::new(stream_services, gossip.published.clone()),
             member_state,
             connections: Connections::new(port, fingerprint, peers),
@@ -559,6 +566,7 @@ impl Prepared {
             registry,
             journal: settings.journal,
             reporters: report::Reporters::default(),
+            process_controls: Default::default(),
             started: calls.clock.now(),
             probe_period: settings.membership.probe_period,
             has_address_from_application: false.into(),

@@ -52,7 +52,12 @@ impl Host {
         Replies { answers, late }
     }
 
-    async fn ask_member(&self, id: NodeId, question: &Question, timeout: Duration) -> Option<(NodeId, MemberReport)> {
+    pub(super) async fn ask_member(
+        &self,
+        id: NodeId,
+        question: &Question,
+        timeout: Duration,
+    ) -> Option<(NodeId, MemberReport)> {
         let body = serde_json::to_vec(question).unwrap_or_default();
         let request = CallRequest::new(SERVICE, "report", body).idempotent().timeout(timeout);
         let sent = self.unix_ms();

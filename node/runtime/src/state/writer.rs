@@ -8,6 +8,7 @@ use std::thread::JoinHandle;
 
 use swimring_membership::Instant;
 use swimring_proto::majority::Remembered;
+use tokio::sync::oneshot;
 
 use super::{Stored, write};
 use crate::lock::Lock;
@@ -45,6 +46,9 @@ struct Progress {
     /// The votes that have reached the disk since the last poll.
     stored_votes: Option<Remembered>,
     has_failed: bool,
+    /// Those that want to know whether the waiting version has reached the disk, and the one that is being written.
+    listeners_of_waiting: Vec<oneshot::Sender<bool>>,
+    listeners_of_present: Vec<oneshot::Sender<bool>>,
 }
 
 impl Writer {
@@ -76,8 +80,11 @@ impl Writer {
         self.disk.progress.lock().has_failed
     }
 
-    pub(super) fn submit(&mut self, stored: Stored) {
-        self.disk.progress.lock().waiting = Some(stored);
+    pub(super) fn submit(&mut self, stored: Stored, listener: Option<oneshot::Sender<bool>>) {
+        let mut progress = self.disk.progress.lock();
+        progress.waiting = Some(stored);
+        progress.listeners_of_waiting.extend(listener);
+        drop(progress);
         match &self.thread {
             // If the channel is full, the thread is about to wake.
             Some((_, wake)) => _ = wake.try_send(()),
@@ -129,7 +136,10 @@ impl Disk {
     }
 
     fn begin_write(&self) -> Option<Stored> {
-        let stored = self.progress.lock().waiting.take()?;
+        let mut progress = self.progress.lock();
+        let stored = progress.waiting.take()?;
+        progress.listeners_of_present = std::mem::take(&mut progress.listeners_of_waiting);
+        drop(progress);
         self.timer.lock().begin(self.system.now());
         Some(stored)
     }
@@ -139,6 +149,9 @@ impl Disk {
         let written = write(self.directory.as_ref(), &stored);
         self.timer.lock().end(self.system.now());
         let was_failing = std::mem::replace(&mut self.progress.lock().has_failed, written.is_err());
+        for listener in std::mem::take(&mut self.progress.lock().listeners_of_present) {
+            _ = listener.send(written.is_ok());
+        }
         let path = self.path.display();
         match written {
             Ok(()) => {

@@ -114,9 +114,18 @@ fn drop_repeated(entries: &mut Vec<LoggedEntry>) {
     });
 }
 
-/// The events that only say that a problem is over, or that a start or a stop goes as planned. They would be listed as problems.
-const HARMLESS: [&str; 8] =
-    ["majority", "state_stored", "identity_usable", "seed_known", "loaded", "app_well", "app_leaving", "app_drained"];
+/// The events that only say that a problem is over, or that a start, a stop or a command goes as planned. They would be listed as problems.
+const HARMLESS: [&str; 9] = [
+    "majority",
+    "ordered",
+    "state_stored",
+    "identity_usable",
+    "seed_known",
+    "loaded",
+    "app_well",
+    "app_leaving",
+    "app_drained",
+];
 
 /// The events that are about members. All others are problems.
 const ABOUT_MEMBERS: [&str; 5] = ["joined", "ready", "draining", "left", "down"];

@@ -9,7 +9,9 @@ use swimring_proto::bursts::{self, PendingChanges};
 use swimring_proto::eligibility::Reason;
 use swimring_proto::view::{View, ring_member};
 
-use super::Calls;
+use super::Host;
+use super::room::Admitted;
+use crate::calls::Calls;
 use crate::keeper::{Keeper, Prefill};
 use crate::publisher::Published;
 
@@ -22,7 +24,9 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_millis(2), Duration::from_m
 const DIALS_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// Tells the gossip thread when this node is prepared to take keys.
-pub(super) async fn prepare(calls: Arc<Calls>, published: Published) {
+pub(super) async fn prepare(host: Host) {
+    let calls = host.calls();
+    let published = &host.0.gossip.published;
     published.has_ring.notified().await;
     let view = calls.view();
     let is_joining = view.member(calls.me.node).is_some_and(|me| me.record.phase() == Phase::Joining);
@@ -31,13 +35,16 @@ pub(super) async fn prepare(calls: Arc<Calls>, published: Published) {
         && bursts::takes_keys_from_most(&view)
     {
         let began = calls.clock.now();
-        _ = tokio::time::timeout(DIALS_TIMEOUT, dial_all(&calls, &view)).await;
+        _ = tokio::time::timeout(DIALS_TIMEOUT, dial_all(calls, &view)).await;
         drop(view);
         let dials_took = calls.clock.now().since(began);
-        prefill(&calls, keeper.as_ref()).await;
-        await_other_joiners(&calls, &published, dials_took).await;
+        await_turn(calls).await;
+        if host.await_room(keeper.as_ref()).await == Admitted::Alone {
+            prefill(calls, keeper.as_ref()).await;
+            await_other_joiners(calls, published, dials_took).await;
+        }
     }
-    calls.control.report_prepared().await;
+    host.set_reason(Reason::Preparing, false).await;
 }
 
 /// Returns when the last dial has begun.
@@ -49,14 +56,14 @@ async fn dial_all(calls: &Arc<Calls>, view: &View) {
     sort_by_key(&mut others, |member| member.record.id() < me);
     for members in others.chunks(DIALS_AT_ONCE) {
         calls.dial_ahead(members);
-        while calls.connections.has_dials_queued() {
+        while calls.connections().has_dials_queued() {
             tokio::time::sleep(POLL_EVERY).await;
         }
     }
 }
 
 /// Waits until nothing else keeps the node from taking keys. Its store then has its files, and knows its mode.
-async fn prefill(calls: &Calls, keeper: &dyn Keeper) {
+async fn await_turn(calls: &Calls) {
     let mut pause = Duration::ZERO;
     while let Some(Reason::NoMajority | Reason::SeedsSilent | Reason::Unreached | Reason::Loading | Reason::CrashLoop) =
         calls.why_not_ready()
@@ -64,6 +71,9 @@ async fn prefill(calls: &Calls, keeper: &dyn Keeper) {
         pause = BACKOFF.after(pause);
         tokio::time::sleep(pause).await;
     }
+}
+
+async fn prefill(calls: &Calls, keeper: &dyn Keeper) {
     let me = calls.view().member(calls.me.node).map(ring_member);
     if let Some(me) = me.filter(|_| calls.why_not_ready() == Some(Reason::Preparing)) {
         keeper.prefill(Prefill::Own(me)).await;
