@@ -8,7 +8,7 @@ use hyper::body::Bytes;
 use hyper::{Method, StatusCode};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use swimring::forwarder::wire::Refusal;
-use swimring::server::admin::{AdminAddress, DataAnswer, Large, Lookup, MemberTable, RingLines};
+use swimring::server::admin::{AdminAddress, DataAnswer, Large, Lookup, RingLines};
 use swimring::server::http::VALUE_BYTES_MAX;
 use swimring::server::kv::Keys;
 use swimring::server::readiness::{Health, HealthReport};
@@ -16,7 +16,7 @@ use swimring_runtime::options::numbers::readable;
 use swimring_runtime::options::text_file;
 
 use super::client::{self, FullResponse};
-use super::leaving::leave_and_wait;
+use super::members::{self, Selector};
 use super::{AdminArgs, Failure, INTERNAL_ERROR, PROBLEM_FOUND, REFUSED, WRONG_USAGE, maps, record_output_error};
 
 const NOT_IN_THIS_STORE: &str = "the key-value store has no value under this key
@@ -25,23 +25,18 @@ and the value of a map with `swimring get --map NAME KEY`.";
 
 /// A request to the admin endpoint.
 pub(super) enum Request {
-    Members,
+    Members(Vec<Selector>),
     Ring,
     Lookup(String),
     Put { key: String, value: String, ttl_s: Option<u64> },
     Get(String),
     Del(String),
     Health,
-    Cordon { force: bool },
-    Uncordon,
-    Weigh(u16),
-    Log(String),
     Data,
     Resume,
     GiveUp,
     ResetMajority,
     Keys,
-    Leave { wait: bool },
 }
 
 pub(super) fn run(options: &AdminArgs, request: &Request) -> Result<ExitCode, Failure> {
@@ -58,8 +53,14 @@ pub(super) fn run(options: &AdminArgs, request: &Request) -> Result<ExitCode, Fa
     let code = |problem: &anyhow::Error| {
         if changes && problem.is::<client::Unanswered>() { PROBLEM_FOUND } else { REFUSED }
     };
-    let response =
+    let mut response =
         response.map_err(|problem| Failure(code(&problem), format!("no answer from {address}: {problem:#}")))?;
+    if let Request::Members(selectors) = request
+        && !selectors.is_empty()
+        && response.status == StatusCode::OK
+    {
+        response.body = members::select(&response.body, selectors).map_err(Failure::with(INTERNAL_ERROR))?;
+    }
     if matches!(request, Request::Put { .. } | Request::Get(_) | Request::Del(_)) && lacks_service(&response) {
         let hint = runtime.block_on(maps::hint(&address, token.as_deref(), "get --map NAME KEY"));
         return Err(Failure(
@@ -105,24 +106,18 @@ async fn ask(
 ) -> anyhow::Result<FullResponse> {
     let encoded = |key: &str| utf8_percent_encode(key, NON_ALPHANUMERIC).to_string();
     let (method, path) = match request {
-        Request::Members => (Method::GET, "/members".to_owned()),
+        Request::Members(_) => (Method::GET, "/members".to_owned()),
         Request::Ring => (Method::GET, "/ring".to_owned()),
         Request::Health => (Method::GET, "/health".to_owned()),
         Request::Lookup(key) => (Method::GET, format!("/lookup?key={}", encoded(key))),
         Request::Put { key, .. } => (Method::PUT, format!("/kv/{}", encoded(key))),
         Request::Get(key) => (Method::GET, format!("/kv/{}", encoded(key))),
         Request::Del(key) => (Method::DELETE, format!("/kv/{}", encoded(key))),
-        Request::Cordon { force } => (Method::POST, format!("/cordon?force={force}")),
-        Request::Uncordon => (Method::POST, "/uncordon".to_owned()),
-        Request::Weigh(weight) => (Method::POST, format!("/weigh?weight={weight}")),
-        Request::Log(level) => (Method::POST, format!("/log?level={}", encoded(level))),
         Request::Data => (Method::GET, "/data?largest=true".to_owned()),
         Request::Resume => (Method::POST, "/data/resume".to_owned()),
         Request::GiveUp => (Method::POST, "/data/give-up".to_owned()),
         Request::ResetMajority => (Method::POST, "/majority/reset".to_owned()),
         Request::Keys => return ask_for_keys(admin, token).await,
-        Request::Leave { wait: true } => return leave_and_wait(admin, token).await,
-        Request::Leave { wait: false } => (Method::POST, "/leave?wait=false".to_owned()),
     };
     if let Request::Put { ttl_s: Some(seconds), .. } = request {
         let put = hyper::Request::builder().method(method).uri(path).header("x-ttl-s", *seconds);
@@ -179,7 +174,7 @@ fn show(options: &AdminArgs, request: &Request, response: &FullResponse) -> Exit
         _ => {}
     }
     let shown = match request {
-        Request::Members => serde_json::from_slice(&response.body).map(|members| show_members(&members)),
+        Request::Members(_) => serde_json::from_slice(&response.body).map(|table| members::show(&table)),
         Request::Ring => serde_json::from_slice(&response.body).map(|ring| show_ring(&ring)),
         Request::Lookup(_) => serde_json::from_slice(&response.body).map(|lookup| show_lookup(&lookup)),
         Request::Health => serde_json::from_slice(&response.body).map(|health| show_health(&health)),
@@ -203,14 +198,9 @@ fn show(options: &AdminArgs, request: &Request, response: &FullResponse) -> Exit
 /// The JSON output of a command that changed something, and to which the node responds without a body.
 fn done(request: &Request) -> serde_json::Value {
     match request {
-        Request::Cordon { .. } => serde_json::json!({ "cordoned": true }),
-        Request::Uncordon => serde_json::json!({ "cordoned": false }),
-        Request::Weigh(weight) => serde_json::json!({ "weight": weight }),
-        Request::Leave { wait } => serde_json::json!({ "left": wait }),
         Request::Resume => serde_json::json!({ "resumed": true }),
         Request::GiveUp => serde_json::json!({ "given_up": true }),
         Request::ResetMajority => serde_json::json!({ "reset": true }),
-        Request::Log(level) => serde_json::json!({ "log": level }),
         _ => serde_json::json!({}),
     }
 }
@@ -227,7 +217,7 @@ fn verdict(request: &Request, response: &FullResponse) -> ExitCode {
     if wrong { ExitCode::from(PROBLEM_FOUND) } else { ExitCode::SUCCESS }
 }
 
-fn failed(response: &FullResponse) -> ExitCode {
+pub(super) fn failed(response: &FullResponse) -> ExitCode {
     if response.status == StatusCode::NOT_FOUND && response.body.is_empty() {
         errln!("swimring: {}", client::UNKNOWN_COMMAND);
     } else {
@@ -279,42 +269,8 @@ fn value_json(response: &FullResponse, value: Option<&Bytes>) -> serde_json::Val
 }
 
 /// The width of the longest text, but at least `usual`.
-fn width<'a>(texts: impl Iterator<Item = &'a str>, usual: usize) -> usize {
+pub(super) fn width<'a>(texts: impl Iterator<Item = &'a str>, usual: usize) -> usize {
     texts.map(|text| text.chars().count()).max().unwrap_or_default().max(usual)
-}
-
-fn show_members(MemberTable { members, ejected, .. }: &MemberTable) {
-    let all = || members.members.iter();
-    let names = width(all().map(|m| &*m.name), 20);
-    let addresses = width(all().map(|m| &*m.gossip), 22);
-    outln!("cluster {} as {} sees it, view {}", members.cluster, members.own, members.view);
-    outln!(
-        "{:<names$} {:<8} {:<9} {:>8} {:>7} {:<addresses$} ZONE",
-        "NAME",
-        "STATE",
-        "PHASE",
-        "INC",
-        "SHARE",
-        "GOSSIP"
-    );
-    for m in all() {
-        let phase = match &*m.state {
-            // A member that is gone owns no keys, whatever phase it reported last.
-            "down" | "left" => "-",
-            _ if ejected.contains(&m.name) => "ejected",
-            _ => &m.phase,
-        };
-        outln!(
-            "{:<names$} {:<8} {:<9} {:>8} {:>6.2}% {:<addresses$} {}",
-            m.name,
-            m.state,
-            phase,
-            m.incarnation,
-            m.share * 100.0,
-            m.gossip,
-            m.zone.as_deref().unwrap_or("-")
-        );
-    }
 }
 
 fn show_ring(ring: &RingLines) {

@@ -4,6 +4,7 @@ mod front;
 mod keys;
 mod live;
 mod members;
+pub(super) mod preview;
 pub(super) mod table;
 mod work;
 
@@ -18,10 +19,11 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::de::DeserializeOwned;
 use swimring::proto::diagnosis::Severity;
 use swimring::server::admin::AdminAddress;
-use swimring::server::overview::{DescribedEvent, DescribedEvents, Explanation, MemberStatus, Plan, Status};
+use swimring::server::overview::{DescribedEvent, DescribedEvents, Explanation, MemberStatus, Preview, Status};
 use swimring_proto::member_report::MemberReport;
 
 use self::members::Earlier;
+use self::preview::Changes;
 use super::client::{self, FullResponse};
 use super::{AdminArgs, Failure, INTERNAL_ERROR, PROBLEM_FOUND, REFUSED, WRONG_USAGE};
 
@@ -53,10 +55,7 @@ pub(super) enum Inquiry {
     },
     Views,
     Explain(String),
-    Plan {
-        without: Vec<String>,
-        add: Vec<String>,
-    },
+    Preview(Changes),
     Events {
         follow: bool,
     },
@@ -95,7 +94,7 @@ pub(super) fn run(options: &AdminArgs, inquiry: &Inquiry) -> Result<ExitCode, Fa
             Inquiry::Check { wait } => endpoint.check(Duration::from_secs(*wait)).await,
             Inquiry::Views => endpoint.views().await,
             Inquiry::Explain(key) => endpoint.explain(key).await,
-            Inquiry::Plan { without, add } => endpoint.plan(without, add).await,
+            Inquiry::Preview(changes) => endpoint.preview(changes).await,
             Inquiry::Events { follow } => endpoint.events(*follow).await,
             Inquiry::Top { keys: false } => endpoint.top().await,
             Inquiry::Top { keys: true } => endpoint.top_keys().await,
@@ -126,7 +125,7 @@ pub(super) fn plain(text: &str) -> String {
     text.chars().map(|letter| if letter.is_control() { ' ' } else { letter }).collect()
 }
 
-fn encoded(text: &str) -> String {
+pub(super) fn encoded(text: &str) -> String {
     utf8_percent_encode(text, NON_ALPHANUMERIC).to_string()
 }
 
@@ -237,20 +236,15 @@ impl Endpoint {
         Ok(if explained.owner.is_some() { ExitCode::SUCCESS } else { ExitCode::from(PROBLEM_FOUND) })
     }
 
-    async fn plan(&self, without: &[String], add: &[String]) -> Result<ExitCode, Failure> {
-        let query = |name: &str, values: &[String]| -> Vec<String> {
-            values.iter().map(|value| format!("{name}={}", encoded(value))).collect()
-        };
-        let query = [query("without", without), query("add", add)].concat().join("&");
-        let (plan, body): (Plan, _) = self.get(&format!("/ring/plan?{query}")).await?;
+    async fn preview(&self, changes: &Changes) -> Result<ExitCode, Failure> {
+        let (preview, body): (Preview, _) = self.get(&changes.path()).await?;
+        if !changes.are_covered_by(&preview) {
+            return Err(Failure(REFUSED, client::UNKNOWN_COMMAND.into()));
+        }
         if self.json {
             show_json(&body);
         } else {
-            outln!("{:.1} % of all keys would move", plan.moved * 100.0);
-            outln!("{:<20} {:>8} {:>8}", "NAME", "NOW", "THEN");
-            for owner in &plan.owners {
-                outln!("{:<20} {:>7.2}% {:>7.2}%", owner.name, owner.before * 100.0, owner.after * 100.0);
-            }
+            preview::show(&preview);
         }
         Ok(ExitCode::SUCCESS)
     }

@@ -11,6 +11,7 @@ use swimring_proto::report::DataCounts;
 
 use super::admin::{self, Request};
 use super::consent::Consent;
+use super::orders::{self, Target};
 use super::{AdminArgs, Failure, client_runtime, maps};
 
 const FILES_ARE_KEPT: &str =
@@ -37,17 +38,20 @@ impl DiscardingArgs {
         self.run(&Request::GiveUp, |status| Some(cost_of_give_up(status)))
     }
 
-    pub(super) fn leave(&self, wait: bool) -> Result<ExitCode, Failure> {
-        let request = Request::Leave { wait };
+    pub(super) fn leave(&self, target: &Target, wait: bool) -> Result<ExitCode, Failure> {
         // A script that stops a node may have no time for a survey.
         if self.consent.is_interactive() {
-            self.run(&request, cost_of_leave)
-        } else {
-            admin::run(&self.options, &request)
+            self.ask_consent(&|status| cost_of_leave(status, target.member.as_ref().unwrap_or(&status.own)))?;
         }
+        orders::leave(&self.options, target, wait)
     }
 
     fn run(&self, request: &Request, cost: fn(&Status) -> Option<String>) -> Result<ExitCode, Failure> {
+        self.ask_consent(&cost)?;
+        admin::run(&self.options, request)
+    }
+
+    fn ask_consent(&self, cost: &dyn Fn(&Status) -> Option<String>) -> Result<(), Failure> {
         let token = self.options.token()?;
         let address = self.options.address()?;
         let warning =
@@ -56,10 +60,7 @@ impl DiscardingArgs {
                 // A repair must not depend on a survey.
                 Err(Failure(_, why)) => Some(format!("This command can discard values, and cannot tell which: {why}")),
             };
-        if let Some(warning) = warning {
-            self.consent.ask(&warning)?;
-        }
-        admin::run(&self.options, request)
+        warning.map_or(Ok(()), |warning| self.consent.ask(&warning))
     }
 }
 
@@ -120,9 +121,8 @@ fn final_loss(absent: &str) -> String {
     )
 }
 
-fn cost_of_leave(status: &Status) -> Option<String> {
-    let node = &status.own;
-    let data = data_of(own(status)?)?;
+fn cost_of_leave(status: &Status, node: &String) -> Option<String> {
+    let data = data_of(status.members.iter().find(|member| member.line.name == *node)?)?;
     let has_successor = status.members.iter().any(|member| member.line.name != *node && member.line.arcs > 0);
     let is_saved = data.saving.as_ref().is_some_and(|saving| saving.problem.is_none());
     (data.entries > 0 && !has_successor && !is_saved).then(|| {

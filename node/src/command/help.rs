@@ -21,7 +21,7 @@ const GROUPS: [Group; 7] = [
     Group { heading: "Jobs and background work", commands: &["run", "jobs", "effects"] },
     Group {
         heading: "Maintenance and recovery",
-        commands: &["cordon", "uncordon", "weigh", "leave", "log", "majority"],
+        commands: &["cordon", "uncordon", "weigh", "tag", "leave", "log", "majority"],
     },
     Group { heading: "Shell integration", commands: &["completions", "man"] },
 ];

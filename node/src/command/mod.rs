@@ -33,8 +33,10 @@ mod jobs;
 mod leaving;
 mod local_node;
 mod maps;
+mod members;
 mod memory;
 mod node;
+mod orders;
 mod published;
 mod run;
 mod screen;
@@ -54,6 +56,7 @@ use clap::{Args, CommandFactory, Parser, Subcommand};
 use clap_complete::Shell;
 use futures_util::FutureExt;
 use swimring::server::admin::AdminAddress;
+use swimring_runtime::host::Order;
 use swimring_runtime::options::numbers::{seconds, whole};
 use swimring_runtime::options::secrets;
 use swimring_runtime::options::variables::UnusedVariable;
@@ -62,7 +65,9 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use self::admin::Request;
 use self::certs::Certs;
 use self::cluster::Inquiry;
+use self::cluster::preview::Changes;
 use self::discarding::DiscardingArgs;
+use self::orders::Target;
 use self::value_parsers::{admin_address, switch};
 
 /// The command worked, but found a problem: a check failed, or a key has no owner.
@@ -289,18 +294,14 @@ enum Command {
         #[command(flatten)]
         options: AdminArgs,
     },
-    /// List the members that a node knows
-    Members(AdminArgs),
+    /// List the members that a node knows, with their tags
+    Members(members::MembersArgs),
     /// Show the state that the members' applications publish
     Published(published::PublishedArgs),
     /// Show each node's share of the keys, or preview a rebalancing
     Ring {
-        /// Show the shares without this member; can be repeated, or hold several, separated by commas
-        #[arg(long, value_name = "NAME", value_delimiter = ',')]
-        without: Vec<String>,
-        /// Show the shares with a new member, as NAME or NAME:WEIGHT; can be repeated, or hold several, separated by commas
-        #[arg(long, value_name = "NAME:WEIGHT", value_delimiter = ',')]
-        add: Vec<String>,
+        #[command(flatten)]
+        changes: Changes,
         #[command(flatten)]
         options: AdminArgs,
     },
@@ -356,22 +357,40 @@ enum Command {
     Majority(MajorityCommand),
     /// Move all keys off a node, which stays a member
     Cordon {
+        #[command(flatten)]
+        target: Target,
         /// Do it even if no other member can take the keys, so that all calls fail
         #[arg(long, env = "SWIMRING_FORCE", value_parser = switch)]
         force: bool,
+        /// Keep the cordon across restarts, in the node's state directory, until `uncordon`
+        #[arg(long)]
+        keep: bool,
         #[command(flatten)]
         options: AdminArgs,
     },
     /// Make a cordoned node take keys again
-    Uncordon(AdminArgs),
+    Uncordon {
+        #[command(flatten)]
+        target: Target,
+        #[command(flatten)]
+        options: AdminArgs,
+    },
     /// Change a node's share of the keys, until it restarts
+    ///
+    /// It says what moves, and warns if that does not fit. `swimring ring --weight NAME:WEIGHT` only previews the change.
+    #[command(allow_missing_positional = true)]
     Weigh {
+        #[command(flatten)]
+        target: Target,
         /// New weight relative to the other nodes, from 0 (no keys) to 1024
         #[arg(value_parser = whole::<u16>(0..=1_024))]
         weight: u16,
         #[command(flatten)]
         options: AdminArgs,
     },
+    /// Set or remove tags of a node, until it restarts
+    #[command(alias = "tags")]
+    Tag(orders::TagArgs),
     /// Show a node's storage; back up, restore or recover values
     ///
     /// Without a command, it shows how many values the node keeps, how much memory they take, and which of them are
@@ -396,7 +415,10 @@ enum Command {
     /// List, retry or discard permanently failed effects and messages
     Effects(effects::EffectsArgs),
     /// Change what a running node logs, until it restarts
+    #[command(allow_missing_positional = true)]
     Log {
+        #[command(flatten)]
+        target: Target,
         /// Level or filter, as for `swimring node --log`
         level: String,
         #[command(flatten)]
@@ -418,6 +440,8 @@ enum Command {
     },
     /// Make a node leave the cluster gracefully, and exit
     Leave {
+        #[command(flatten)]
+        target: Target,
         /// Wait until the node has left
         #[arg(long, env = "SWIMRING_WAIT", value_parser = switch)]
         wait: bool,
@@ -499,12 +523,10 @@ fn run(command: Command, unused: &[UnusedVariable]) -> Result<ExitCode, Failure>
         Command::Events { follow, options } => cluster::run(&options, &Inquiry::Events { follow }),
         Command::Explain { key, options } => cluster::run(&options, &Inquiry::Explain(key)),
         Command::Bundle(options) => cluster::run(&options, &Inquiry::Bundle),
-        Command::Ring { without, add, options } if !without.is_empty() || !add.is_empty() => {
-            cluster::run(&options, &Inquiry::Plan { without, add })
-        }
+        Command::Ring { changes, options } if !changes.is_empty() => cluster::run(&options, &Inquiry::Preview(changes)),
 
         Command::Ring { options, .. } => admin::run(&options, &Request::Ring),
-        Command::Members(options) => admin::run(&options, &Request::Members),
+        Command::Members(args) => members::run(args),
         Command::Lookup { key, options } => admin::run(&options, &Request::Lookup(key)),
         Command::Put { key, value, ttl, options } => admin::run(&options, &Request::Put { key, value, ttl_s: ttl }),
         Command::Get { key, map: Some(map), encoded, options } => maps::get(&options, &map, &key, encoded),
@@ -515,12 +537,16 @@ fn run(command: Command, unused: &[UnusedVariable]) -> Result<ExitCode, Failure>
         Command::Published(args) => published::run(&args),
         Command::Effects(args) => effects::run(&args),
         Command::Health(options) => admin::run(&options, &Request::Health),
-        Command::Cordon { force, options } => admin::run(&options, &Request::Cordon { force }),
-        Command::Uncordon(options) => admin::run(&options, &Request::Uncordon),
-        Command::Weigh { weight, options } => admin::run(&options, &Request::Weigh(weight)),
-        Command::Log { level, options } => admin::run(&options, &Request::Log(level)),
         Command::Majority(MajorityCommand::Reset(options)) => options.reset_majority(),
-        Command::Leave { wait, options } => options.leave(wait),
+
+        Command::Cordon { target, force, keep, options } => {
+            orders::run(&options, &target, &Order::Cordon { force, keep })
+        }
+        Command::Uncordon { target, options } => orders::run(&options, &target, &Order::Uncordon),
+        Command::Weigh { target, weight, options } => orders::weigh(&options, &target, weight),
+        Command::Log { target, level, options } => orders::run(&options, &target, &Order::Log { level }),
+        Command::Tag(args) => orders::tag(args),
+        Command::Leave { target, wait, options } => options.leave(&target, wait),
 
         Command::Data { command: None, options } => admin::run(&options, &Request::Data),
         Command::Data { command: Some(DataCommand::Resume(options)), .. } => options.resume(),

@@ -33,6 +33,8 @@ pub use self::events::{ClusterEvent, Events};
 pub use self::explain::Explanation;
 pub use self::plan::{Plan, PlannedShare};
 #[doc(hidden)]
+pub use self::plan::{PlannedHolder, Preview};
+#[doc(hidden)]
 pub use self::sentences::DescribedEvent;
 use super::admin::{MemberLine, RingLines, member_lines, ring_lines};
 use crate::Swimring;

@@ -29,6 +29,7 @@ mod lifecycle;
 mod load;
 mod memory;
 mod mistakes;
+mod orders;
 mod queues;
 mod readme;
 mod redis;

@@ -1,7 +1,9 @@
-//! `/ring/plan`: how the shares of the keys would change with other members. Changes nothing.
+//! `/ring/plan`: how the shares of the keys, and the bytes of each holder, would change with other members, weights or
+//! zones. Changes nothing.
+
+mod changes;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::{RawQuery, State};
@@ -10,13 +12,12 @@ use axum::response::{IntoResponse, Response};
 use serde::{Deserialize, Serialize};
 use swimring_membership::ordered::sort_by;
 use swimring_membership::{Name, NodeId};
+use swimring_proto::capacity::{Census, Seat, Seats};
+use swimring_proto::view::View;
 use swimring_ring::{Ring, RingMember};
 
+use self::changes::{name_of, planned_seats};
 use super::Overviews;
-use crate::server::http;
-
-/// Most members that a plan adds.
-const ADDED_MAX: usize = 64;
 
 /// The share of the keys of one member, before and after a planned change.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -40,56 +41,64 @@ pub struct Plan {
     pub owners: Vec<PlannedShare>,
 }
 
-/// Parses `NAME` or `NAME:WEIGHT`.
-fn parse_added(text: &str) -> Option<(Name, u16)> {
-    let (name, weight) = text.split_once(':').unwrap_or((text, "1"));
-    let weight = weight.parse().ok().filter(|weight| *weight <= 1_024)?;
-    Some((Name::new(name).ok()?, weight))
+/// What one member holds as an owner and as a replica, before and after a planned change.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[doc(hidden)]
+#[non_exhaustive]
+pub struct PlannedHolder {
+    pub name: String,
+    /// Of keys and values.
+    pub bytes_before: u64,
+    pub bytes_after: u64,
+    pub entries_before: u64,
+    pub entries_after: u64,
+    /// The fraction of its limits after the change. `None` if these are not known, or if it evicts.
+    pub fill_after: Option<f64>,
+}
+
+/// The whole answer to `/ring/plan`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[doc(hidden)]
+#[non_exhaustive]
+pub struct Preview {
+    /// What all releases send.
+    #[serde(flatten)]
+    pub plan: Plan,
+    /// Sorted by name. `None` from 0.1.6 and earlier.
+    #[serde(default)]
+    pub holders: Option<Vec<PlannedHolder>>,
 }
 
 pub(super) async fn serve(State(overviews): State<Overviews>, RawQuery(query): RawQuery) -> Response {
     let node = &overviews.node;
-    let query = query.unwrap_or_default();
-    let values = |field: &'static str| {
-        let parts = query.split('&').filter_map(move |part| part.split_once('=').filter(|(name, _)| *name == field));
-        parts.filter_map(|(_, value)| String::from_utf8(http::decoded(value)?).ok()).filter(|value| !value.is_empty())
-    };
     let refuse = |text: String| (StatusCode::BAD_REQUEST, text + "\n").into_response();
     let view = node.view();
-    let known: BTreeMap<String, NodeId> =
-        view.members().map(|member| (member.record.profile().name.to_string(), member.record.id())).collect();
-    let without: BTreeSet<String> = values("without").collect();
-    if let Some(unknown) = without.iter().find(|name| !known.contains_key(*name)) {
-        return refuse(format!("there is no member {unknown:?}"));
-    }
-    let mut members: BTreeMap<NodeId, RingMember> =
-        view.ring().members().iter().map(|member| (member.id, member.clone())).collect();
-    for name in &without {
-        members.remove(&known[name]);
-    }
-    let mut names: BTreeMap<NodeId, String> = known.iter().map(|(name, id)| (*id, name.clone())).collect();
-    for added in values("add").take(ADDED_MAX) {
-        let Some((name, weight)) = parse_added(&added) else {
-            return refuse(format!("{added:?} is not NAME or NAME:WEIGHT, with a weight from 0 to 1024"));
-        };
-        let id = NodeId::of(node.cluster(), &name);
-        names.insert(id, name.to_string());
-        if weight == 0 {
-            // Such a member owns no keys.
-            members.remove(&id);
-        } else {
-            members.insert(id, RingMember { id, weight, zone: None });
-        }
-    }
+    let seats = match planned_seats(&view, &query.unwrap_or_default()) {
+        Ok(seats) => seats,
+        Err(mistake) => return refuse(mistake),
+    };
+    let ending = || refuse("this node is ending".into());
+    let Some(latest) = overviews.latest().await else { return ending() };
+    let cluster = node.cluster().clone();
     let _turn = overviews.turn.lock().await;
-    let before = Arc::clone(view.ring());
-    let planned = tokio::task::spawn_blocking(move || {
-        let after = before.change(members.into_values());
-        let moved: u64 = Ring::diff(&before, &after).iter().map(|run| u64::from(run.count)).sum();
-        (after, moved)
+    let previewing = tokio::task::spawn_blocking(move || Preview {
+        plan: plan(&view, &cluster, &seats),
+        holders: Some(holders(&latest.survey.census(), &seats)),
     });
-    let Ok((after, moved)) = planned.await else { return refuse("this node is ending".into()) };
+    previewing.await.map_or_else(|_| ending(), |preview| Json(preview).into_response())
+}
+
+fn plan(view: &View, cluster: &Name, seats: &Seats) -> Plan {
+    let mut names = BTreeMap::from_iter(view.members().map(|member| (member.record.id(), name_of(member))));
+    let mut members = Vec::new();
+    for (name, Seat { weight, zone }) in seats.clone() {
+        let id = NodeId::of(cluster, &Name::new(&name).expect("the names of seats were checked"));
+        names.insert(id, name);
+        members.push(RingMember { id, weight, zone });
+    }
     let before = view.ring();
+    let after = before.change(members);
+    let moved: u64 = Ring::diff(before, &after).iter().map(|run| u64::from(run.count)).sum();
     let owners: BTreeSet<NodeId> = before.members().iter().chain(after.members()).map(|member| member.id).collect();
     let shares_before = before.shares();
     let shares_after = after.shares();
@@ -100,5 +109,23 @@ pub(super) async fn serve(State(overviews): State<Overviews>, RawQuery(query): R
     });
     let mut owners: Vec<PlannedShare> = shares.collect();
     sort_by(&mut owners, |one, other| one.name.cmp(&other.name));
-    Json(Plan { moved: moved as f64 / f64::from(before.arcs()), owners }).into_response()
+    Plan { moved: moved as f64 / f64::from(before.arcs()), owners }
+}
+
+fn holders(census: &Census, seats: &Seats) -> Vec<PlannedHolder> {
+    let now = census.forecast(census.seats());
+    let then = census.forecast(seats);
+    let holder = |name: &String| {
+        let before = now.get(name).copied().unwrap_or_default();
+        let after = then.get(name).copied().unwrap_or_default();
+        PlannedHolder {
+            name: name.clone(),
+            bytes_before: before.amount.bytes.round() as u64,
+            bytes_after: after.amount.bytes.round() as u64,
+            entries_before: before.amount.entries.round() as u64,
+            entries_after: after.amount.entries.round() as u64,
+            fill_after: after.fill,
+        }
+    };
+    BTreeSet::from_iter(now.keys().chain(then.keys())).into_iter().map(holder).collect()
 }
