@@ -3,6 +3,7 @@
 import { readFileSync } from 'node:fs';
 import http from 'node:http';
 import { fileURLToPath } from 'node:url';
+import { json as bodyOf } from 'node:stream/consumers';
 import { parseArgs } from 'node:util';
 
 const PAGE = new URL('../../src/server/dashboard/page.html', import.meta.url);
@@ -470,7 +471,8 @@ export class Cluster {
     const after = this.owners(query.getAll('without'), query.getAll('add'));
     const names = [...new Set([...before.keys(), ...after.keys()])].sort();
     const owners = names.map(name => ({ name, before: before.get(name) ?? 0, after: after.get(name) ?? 0 }));
-    return { moved: owners.reduce((sum, { before: was, after: is }) => sum + Math.max(0, is - was), 0), owners };
+    const holders = owners.map(owner => ({ name: owner.name, fill_after: owner.after }));
+    return { moved: owners.reduce((sum, { before: was, after: is }) => sum + Math.max(0, is - was), 0), owners, holders };
   }
 
   explain(key) {
@@ -499,7 +501,7 @@ export class Cluster {
 /** Serves the page and a cluster on a port of this machine. `silent` makes the node drop every request, as a dead one does. A text in
  *  `refusal` is all that it says of the cluster then. */
 export async function start({ port = 0, ...options } = {}) {
-  const mock = { cluster: new Cluster(options), silent: false, refusal: null, requests: [] };
+  const mock = { cluster: new Cluster(options), silent: false, refusal: null, requests: [], orders: [] };
   const server = http.createServer((request, response) => {
     const url = new URL(request.url, 'http://localhost');
     mock.requests.push(`${request.method} ${request.url}`);
@@ -534,12 +536,15 @@ export async function start({ port = 0, ...options } = {}) {
         return allowed
           ? json(cluster.explain(url.searchParams.get('key')))
           : send(401, 'text/plain', 'the admin token is missing or wrong\n');
-      case 'POST /cordon':
-      case 'POST /uncordon':
+      case 'POST /order':
         if (!allowed) return send(401, 'text/plain', 'the admin token is missing or wrong\n');
         if (cluster.names.length === 1) return send(409, 'text/plain', 'this is the last node that owns keys\n');
-        cluster.cordoned = path === '/cordon';
-        return json({});
+        return void bodyOf(request).then(order => {
+          const member = url.searchParams.get('member');
+          mock.orders.push({ member, ...order });
+          if (member === cluster.self && order.order.endsWith('cordon')) cluster.cordoned = order.order === 'cordon';
+          json({});
+        });
       default:
         return send(404, 'text/plain', 'no such page\n');
     }

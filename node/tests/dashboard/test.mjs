@@ -634,6 +634,23 @@ if (!real) {
       await page.locator('#cordon:enabled').waitFor();
       assert(!mock.cluster.cordoned);
     });
+    await check('each control acts on the chosen member', async () => {
+      mock.orders.length = 0;
+      await page.selectOption('#target', 'c');
+      await page.check('#keep');
+      await page.fill('#weight', '3');
+      for (const [sent, button] of ['#cordon', '#weigh button', '#log button', '#leave'].entries()) {
+        await page.click(button);
+        await page.click('#sure-yes');
+        await until('no order arrives', () => mock.orders.length, count => count > sent);
+      }
+      assert.deepEqual(mock.orders, [
+        { member: 'c', order: 'cordon', keep: true },
+        { member: 'c', order: 'weigh', weight: 3 },
+        { member: 'c', order: 'log', level: 'debug' },
+        { member: 'c', order: 'leave' },
+      ]);
+    });
   });
   await visit({ members: 3, situation: 'well', hash: '#token=wrong', expect: /401/ }, page =>
     check('a wrong token is refused and forgotten', async () => {
