@@ -188,6 +188,7 @@ impl Survey {
         let values = match self.data().map(DataCounts::pending).sum::<usize>() {
             _ if !self.has_values() => "no values are stored",
             _ if self.members.len() == 1 => "it has the only copy of each value",
+            _ if self.members_with_weight().count() == 1 => "one of them has the only copy of each value",
             0 => "every value has its copies",
             _ => "values are moving to their owners",
         };

@@ -47,10 +47,6 @@ impl Survey {
         found
     }
 
-    fn members_with_weight(&self) -> impl Iterator<Item = &SurveyedMember> {
-        self.members.iter().filter(|member| member.seat.weight > 0)
-    }
-
     fn domains(&self, domain_of: impl Fn(&SurveyedMember) -> Option<String>) -> Domains<'_> {
         let mut domains = Domains::new();
         for member in self.members_with_weight() {

@@ -49,7 +49,7 @@ impl Survey {
         reasons.extend(self.absent_holders());
         reasons.extend(self.outdated_voters());
         reasons.extend(self.long_runs());
-        if self.members.len() < 2 {
+        if self.members.len() < 2 || self.has_values() && self.members_with_weight().count() < 2 {
             reasons.push("there is no other member that could take the keys".into());
         }
         reasons
@@ -153,6 +153,17 @@ mod tests {
     fn a_joiner_blocks_a_restart_if_the_cluster_may_need_it() {
         assert_eq!(with_stray(4, true).restart_blockers().len(), 1);
         assert_eq!(with_stray(1, false).restart_blockers().len(), 1, "it has just been restarted");
+    }
+
+    #[test]
+    fn members_without_a_weight_cannot_take_the_values_of_the_only_owner() {
+        let mut survey = healthy();
+        for forwarder in &mut survey.members[1..] {
+            forwarder.seat.weight = 0;
+            forwarder.share = 0.0;
+        }
+        assert_eq!(survey.restart_blockers().len(), 1);
+        assert!(survey.summary(&[]).contains("only copy"));
     }
 
     /// So many members, of which the first cannot reach those with these names.

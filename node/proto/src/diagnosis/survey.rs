@@ -111,6 +111,11 @@ impl Survey {
         Census::new(self.owners().map(|member| (member.name.clone(), member.seat.clone())).collect(), self.reports())
     }
 
+    /// The members that own keys of the ring, or could.
+    pub(super) fn members_with_weight(&self) -> impl Iterator<Item = &SurveyedMember> {
+        self.members.iter().filter(|member| member.seat.weight > 0)
+    }
+
     /// The members that own keys of the ring.
     pub(super) fn owners(&self) -> impl Iterator<Item = &SurveyedMember> {
         self.members.iter().filter(|member| member.share > 0.0)
