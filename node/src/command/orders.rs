@@ -13,8 +13,8 @@ use swimring_runtime::host::Order;
 use swimring_runtime::options::parsers;
 
 use super::client::{self, FullResponse};
-use super::cluster::encoded;
 use super::cluster::preview::{self, Changes};
+use super::cluster::{encoded, plain};
 use super::leaving::leave_and_wait;
 use super::{AdminArgs, ClientRuntime, Failure, PROBLEM_FOUND, REFUSED, WRONG_USAGE, admin, client_runtime, maps};
 
@@ -112,6 +112,11 @@ fn done(order: &Order) -> Value {
 }
 
 fn report(options: &AdminArgs, response: &FullResponse, result: &Value) -> ExitCode {
+    // The order may have been carried out. That need not be a timeout.
+    if response.status == StatusCode::GATEWAY_TIMEOUT {
+        errln!("swimring: {}", plain(String::from_utf8_lossy(&response.body).trim_end()));
+        return ExitCode::from(PROBLEM_FOUND);
+    }
     if response.status != StatusCode::NO_CONTENT {
         return admin::failed(response);
     }

@@ -21,8 +21,12 @@ impl Survey {
             "the values do not fit into one member less: {} would be up to {percent:.0} % full",
             names(&members)
         );
-        let advice = "add a member, or raise --memory, or --max-entries and --max-memory. Otherwise new values are refused while a member is away";
-        Some(problem(Severity::Warning, kinds::NO_RESERVE, &members, text, advice))
+        let has_zones = self.owners().any(|owner| owner.seat.zone.is_some());
+        let place = if has_zones { " to their zones" } else { "" };
+        let advice = format!(
+            "add a member{place}, or raise --memory, or --max-entries and --max-memory. Otherwise new values are refused while a member is away"
+        );
+        Some(problem(Severity::Warning, kinds::NO_RESERVE, &members, text, &advice))
     }
 
     pub(super) fn joiners_without_room(&self) -> Vec<Problem> {

@@ -81,12 +81,21 @@ impl Survey {
     pub(super) fn draining(&self) -> Vec<Problem> {
         let draining = self.members.iter().filter(|member| member.phase == Phase::Draining);
         let draining = draining.filter(|member| member.reason() != Some(Reason::NotReady));
-        let draining: Vec<&String> = draining.map(|member| &member.name).collect();
-        if draining.is_empty() {
-            return Vec::new();
-        }
-        let text = format!("{} gives up its keys: it is cordoned or leaving", names(&draining));
-        vec![problem(Severity::Note, kinds::DRAINING, &draining, text, "`swimring uncordon` makes it take keys again")]
+        let (kept, others): (Vec<_>, Vec<_>) = draining.partition(|member| member.reason() == Some(Reason::KeptCordon));
+        let describe = |members: Vec<&SurveyedMember>, state: &str| {
+            let members = Vec::from_iter(members.iter().map(|member| &member.name));
+            let text = match &*members {
+                [] => return None,
+                [one] => format!("{one} gives up its keys: it is {state}"),
+                several => format!("{} give up their keys: they are {state}", names(several)),
+            };
+            let advice = "`swimring uncordon NAME` makes a member take keys again";
+            Some(problem(Severity::Note, kinds::DRAINING, &members, text, advice))
+        };
+        describe(others, "cordoned or leaving")
+            .into_iter()
+            .chain(describe(kept, "cordoned, also across restarts"))
+            .collect()
     }
 
     pub(super) fn not_ready(&self) -> Vec<Problem> {

@@ -138,7 +138,7 @@ impl Host {
             }
             Outcome::NotExecuted(error) => Err(OrderError::Refused(format!("{name} cannot be reached: {error}"))),
             Outcome::Executed(error) => Err(in_doubt(String::from_utf8_lossy(&error).into_owned())),
-            Outcome::Unknown(error) => Err(in_doubt(error.to_string())),
+            Outcome::Unknown(_) => Err(in_doubt("it has not answered".into())),
         }
     }
 

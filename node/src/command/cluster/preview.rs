@@ -91,6 +91,9 @@ pub(in crate::command) fn movement(preview: &Preview, member: &str) -> String {
 
 /// `None` if everything fits.
 pub(in crate::command) fn lack_of_room(preview: &Preview) -> Option<String> {
+    if preview.plan.owners.iter().all(|owner| owner.after == 0.0) {
+        return Some("no member would own keys".into());
+    }
     let fills = holders(preview).filter_map(|holder| Some((&holder.name, holder.fill_after?)));
     let (members, fills): (Vec<&String>, Vec<f64>) = fills.filter(|(_, fill)| *fill > 1.0).unzip();
     let percent = 100.0 * fills.into_iter().reduce(f64::max)?;
