@@ -43,7 +43,7 @@ fn check_fairness(run: &Circumstances<'_>, node: usize, findings: &mut Findings)
 enum Trouble {
     /// The node is fine, or no other two reach each other either.
     None,
-    /// It is paused, or lacks a link, while others reach each other.
+    /// It is paused, or cut off from most others, while these reach each other.
     Outage,
     /// One such phase can have any number of removals.
     PoorLinks,
@@ -60,7 +60,8 @@ fn trouble_of(phase: &Phase, node: usize) -> Trouble {
     {
         return Trouble::PoorLinks;
     }
-    let is_out = phase.nodes[node].0 == Process::Paused || others.iter().any(|other| !has_link(node, *other));
+    let unreached = others.iter().filter(|other| !has_link(node, **other)).count();
+    let is_out = phase.nodes[node].0 == Process::Paused || 2 * unreached > others.len();
     let do_others_work = others.iter().any(|one| others.iter().any(|other| one != other && has_link(*one, *other)));
     if is_out && do_others_work { Trouble::Outage } else { Trouble::None }
 }

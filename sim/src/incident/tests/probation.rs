@@ -30,6 +30,14 @@ fn a_member_with_a_flapping_link_stays_without_keys_until_it_is_steady() {
 }
 
 #[test]
+fn the_outage_of_another_member_does_not_merge_two_of_its_own() {
+    let steps = "at 0s cut n1 for 4s every 8s times 2 ; at 3s cut n5 for 6500ms";
+    let incident = run(&format!("nodes 5 ; options --expect 5 ; data rate=10 keys=20 kinds=registers ; {steps}"));
+    assert_eq!(incident.verdict(), Verdict::Clean, "{:?}", incident.findings.violations);
+    assert_eq!(on_probation(&incident.history), [0]);
+}
+
+#[test]
 fn outages_of_the_whole_network_put_no_member_on_probation() {
     for mode in MODES {
         let cuts = ["n1", "n2", "n3"].map(|node| format!("at 0s cut {node} {ROUNDS}")).join(" ; ");
