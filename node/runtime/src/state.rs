@@ -39,6 +39,8 @@ pub(crate) struct State {
     stored: Stored,
     /// The fence that the last process stored.
     fence: u64,
+    /// Whether this process has ever had a kept cordon. After a failed write, the file may still have it.
+    has_kept_cordon: bool,
     writer: Writer,
 }
 
@@ -130,7 +132,7 @@ impl State {
         stored.fence = fence.saturating_add(FENCE_LEAD);
         write(directory.as_ref(), &stored)?;
         let writer = Writer::start(Arc::clone(system), directory, path.into(), log)?;
-        Ok((Self { stored, fence, writer }, found))
+        Ok((Self { has_kept_cordon: stored.keeps_cordon, stored, fence, writer }, found))
     }
 
     /// Returns the boot number of this process.
@@ -239,8 +241,13 @@ impl State {
 
     /// `stored` learns whether that has reached the disk.
     pub(crate) fn store_cordon(&mut self, is_kept: bool, stored: oneshot::Sender<bool>) {
+        self.has_kept_cordon |= is_kept;
         self.stored.keeps_cordon = is_kept;
-        self.writer.submit(self.stored.clone(), Some(stored));
+        if self.has_kept_cordon {
+            self.writer.submit(self.stored.clone(), Some(stored));
+        } else {
+            _ = stored.send(true);
+        }
     }
 
     pub(crate) fn jobs(&self) -> Vec<jobs::Record> {
@@ -416,6 +423,26 @@ mod tests {
         state.store_contacts(std::iter::empty(), 0);
         drop(state);
         assert_eq!(open(&directory, ID).unwrap().0.boot(), 8);
+        fs::remove_dir_all(directory).unwrap();
+    }
+
+    #[test]
+    fn the_end_of_a_kept_cordon_counts_as_stored_only_once_it_is() {
+        let store_cordon = |state: &mut State, is_kept| {
+            let (done, is_stored) = oneshot::channel();
+            state.store_cordon(is_kept, done);
+            is_stored.blocking_recv().unwrap()
+        };
+        let directory = directory("cordon");
+        let (mut state, _) = open(&directory, ID).unwrap();
+        let path = directory.join("state.json");
+        fs::remove_file(&path).unwrap();
+        fs::create_dir(&path).unwrap();
+        assert!(store_cordon(&mut state, false), "there is nothing to store");
+        assert_eq!([true, false, false].map(|is_kept| store_cordon(&mut state, is_kept)), [false; 3]);
+        fs::remove_dir(&path).unwrap();
+        assert!(store_cordon(&mut state, false));
+        drop(state);
         fs::remove_dir_all(directory).unwrap();
     }
 

@@ -65,10 +65,7 @@ impl Host {
     /// Begins or ends a cordon that outlasts restarts. Returns whether the state directory has the change.
     pub(super) async fn keep_cordon(&self, is_kept: bool) -> bool {
         let cordon = is_kept.then(|| Cordon { since: self.clock().now(), is_hand_over: false });
-        let before = std::mem::replace(&mut *self.0.gossip.kept_cordon.lock(), cordon);
-        if before.is_none() && !is_kept {
-            return true;
-        }
+        *self.0.gossip.kept_cordon.lock() = cordon;
         let (done, stored) = oneshot::channel();
         self.ask(ControlRequest::KeepCordon(is_kept, done)).await;
         stored.await == Ok(true)
