@@ -13,7 +13,7 @@ use super::client::{self, FullResponse};
 /// How long a node may take while no data moves: `--linger` alone may take an hour.
 const IDLE_MAX: Duration = Duration::from_secs(3_660);
 /// How long it may take in all.
-const LEAVE_TIMEOUT: Duration = Duration::from_secs(86_400);
+pub(super) const LEAVE_TIMEOUT: Duration = Duration::from_secs(86_400);
 const SHOW_EVERY: Duration = Duration::from_secs(2);
 
 pub(super) async fn leave_and_wait(admin: &AdminAddress, token: Option<&str>) -> anyhow::Result<FullResponse> {

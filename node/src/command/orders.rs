@@ -1,7 +1,7 @@
 //! The commands that control one member: the node that is asked, or any other one by its name.
 
 use std::process::ExitCode;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use clap::Args;
 use hyper::{Method, StatusCode};
@@ -15,7 +15,7 @@ use swimring_runtime::options::parsers;
 use super::client::{self, FullResponse};
 use super::cluster::preview::{self, Changes};
 use super::cluster::{encoded, plain};
-use super::leaving::leave_and_wait;
+use super::leaving::{LEAVE_TIMEOUT, leave_and_wait};
 use super::{AdminArgs, ClientRuntime, Failure, PROBLEM_FOUND, REFUSED, WRONG_USAGE, admin, client_runtime, maps};
 
 /// How often `leave NAME --wait` looks whether the member has left.
@@ -210,7 +210,8 @@ impl Endpoint {
     /// A service manager may start the next process before this command has seen that the member has left.
     fn await_departure(&self, leaver: &MemberLine) -> Result<(), Failure> {
         let boot = |member: &MemberLine| member.incarnation.split('.').next().map(str::to_owned);
-        loop {
+        let began = Instant::now();
+        while began.elapsed() < LEAVE_TIMEOUT {
             let Members { members, .. } = self.get("/members")?;
             let process = members.iter().find(|member| member.name == leaver.name && boot(member) == boot(leaver));
             match process.map(|member| &*member.state) {
@@ -222,5 +223,6 @@ impl Endpoint {
                 Some(_) => std::thread::sleep(LOOK_EVERY),
             }
         }
+        Err(Failure(PROBLEM_FOUND, format!("{} has not left within a day", leaver.name)))
     }
 }
