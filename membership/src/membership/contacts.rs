@@ -26,8 +26,9 @@ pub(super) struct Contacts {
     lost: VecDeque<Peer>,
     /// The members that were lost last, even if they have returned.
     latest: VecDeque<NodeId>,
-    /// How many rounds have passed since a seed was tried.
+    /// How many rounds have passed since a seed was tried, and since a lost member was.
     rounds: usize,
+    rounds_since_lost: usize,
     /// The member found at each seed's address. While it is there, the seed is not absent.
     at_seeds: OrderedMap<SocketAddr, NodeId>,
     rng: Rng,
@@ -35,7 +36,14 @@ pub(super) struct Contacts {
 
 impl Contacts {
     pub(super) fn new(rng: Rng) -> Self {
-        Self { lost: VecDeque::new(), latest: VecDeque::new(), rounds: 0, at_seeds: OrderedMap::new(), rng }
+        Self {
+            lost: VecDeque::new(),
+            latest: VecDeque::new(),
+            rounds: 0,
+            rounds_since_lost: 0,
+            at_seeds: OrderedMap::new(),
+            rng,
+        }
     }
 
     /// Adds a lost member. It is tried next.
@@ -108,9 +116,12 @@ impl Membership {
         let present = self.roster.present_count();
         let lost = self.contacts.lost.len();
         let rounds = rounds_per_try(lost, present);
+        self.contacts.rounds_since_lost += 1;
+        let is_due = self.contacts.rounds_since_lost >= rounds;
         // A node that has not joined sends join requests to contacts instead, because another process may hold its
         // name.
-        if self.joiner.joined && self.rng.index(present.max(1) * rounds) < lost.min(present.max(1)) {
+        if self.joiner.joined && is_due && self.rng.index(present.max(1)) < lost {
+            self.contacts.rounds_since_lost = 0;
             let contact = if rounds == 1 { self.contacts.next() } else { self.contacts.next_after_churn() };
             if let Some(contact) = contact {
                 self.start_probe(now, contact, Purpose::Heal);
