@@ -74,18 +74,13 @@ impl Membership {
         self.roster.raise_version();
     }
 
-    /// Takes the removed members that the voters have not cleared, sorted by id. If the voters are trusted, no timer has to
-    /// end too. Returns whether anything has changed.
+    /// Takes the removed members that the voters have not cleared. If the voters are trusted, no timer has to end too.
+    /// Returns whether anything has changed.
     #[doc(hidden)]
-    pub fn follow_voters(
-        &mut self,
-        uncleared: impl Iterator<Item = (NodeId, LeaseScope)> + Clone,
-        are_trusted: bool,
-    ) -> bool {
-        let before = self.leases.uncleared.iter().map(|(id, scope)| (*id, *scope));
-        let has_changed = self.leases.trusts_voters != are_trusted || before.ne(uncleared.clone());
+    pub fn follow_voters(&mut self, uncleared: OrderedMap<NodeId, LeaseScope>, are_trusted: bool) -> bool {
+        let has_changed = self.leases.trusts_voters != are_trusted || self.leases.uncleared != uncleared;
         if has_changed {
-            self.leases.uncleared = uncleared.collect();
+            self.leases.uncleared = uncleared;
             self.leases.trusts_voters = are_trusted;
             self.roster.raise_version();
         }
@@ -119,6 +114,12 @@ impl Membership {
     #[doc(hidden)]
     pub fn leaseholders(&self) -> impl Iterator<Item = NodeId> {
         self.leaseholders_for(LeaseScope::Tasks)
+    }
+
+    /// The leaseholders on which equal views agree. An earlier release knows only those whose timers run.
+    #[doc(hidden)]
+    pub fn agreed_leaseholders(&self) -> impl Iterator<Item = NodeId> {
+        self.leaseholders().filter(|id| self.leases.trusts_voters || self.leases.timed.contains(id))
     }
 
     /// The members that are down, and whose leases have at least this scope.

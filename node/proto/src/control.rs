@@ -413,15 +413,16 @@ impl Control {
 
     /// Passes events between membership, connections and reachability until no new ones follow.
     fn process_events(&mut self, now: Instant) {
-        // Without epochs, values rely on the ring too.
-        self.membership.allow_leaseholders(self.majority.follows_epochs());
+        self.expect_leases();
         self.follow_affiliation();
         self.send_for_majority(now);
         self.send_for_ejection(now);
         self.remove_unsupported(now);
         while let Some(event) = self.membership.poll_event() {
-            if let Event::Changed { id, before, state, .. } = event {
+            if let Event::Changed { id, before, state, incarnation, .. } = event {
                 let was_present = before.is_some_and(|(state, _)| state.is_present());
+                let has_restarted = before.is_some_and(|(_, held)| held.boot < incarnation.boot);
+                self.count_down_leases(now, id, state, has_restarted);
                 self.on_member_changed(now, id, was_present, state);
             }
             if matches!(event, Event::Changed { .. } | Event::Joined) {

@@ -23,7 +23,7 @@ pub(crate) use self::seat::Seat;
 use self::silence::Dropped;
 use self::voters::{Edition, Voter, Voters};
 use crate::epochs::{Agreement, Lists, Owner, StoreStatus};
-use crate::leases::{MAJORITY as LEASE, RIVALS_END_WITHIN};
+use crate::leases::{MAJORITY as LEASE, RIVALS_END_WITHIN, SPREADS_WITHIN};
 use crate::support::Report;
 
 mod founding;
@@ -100,6 +100,11 @@ pub trait Electorate {
     fn is_mesh(&self) -> bool;
     /// Equal for equal views.
     fn digest(&self) -> u32;
+
+    /// Whether this view has the members of the one with that digest, and lacks none of its leaseholders.
+    fn agrees_with(&self, digest: u32) -> bool {
+        digest == self.digest()
+    }
 }
 
 /// What a node has to remember across restarts.
@@ -155,6 +160,8 @@ pub struct Majority {
     stored: Remembered,
     is_unstored: bool,
     lease_until: Instant,
+    /// See [`agreed_at`](Self::agreed_at).
+    agreed_at: Instant,
     /// The end of a longer lease from the voters. It keeps the node serving, but is not passed on.
     supported_until: Instant,
     /// The voters that were absent when this node gained its majority. They may have a lease from the one before, until `rivals_end`.
@@ -200,6 +207,7 @@ impl Majority {
             stored: Remembered::default(),
             is_unstored: false,
             lease_until: Instant::ORIGIN,
+            agreed_at: Instant::ORIGIN,
             supported_until: Instant::ORIGIN,
             rivals: Vec::new(),
             rivals_end: Instant::ORIGIN,
@@ -288,6 +296,12 @@ impl Majority {
         self.lease_until - LEASE
     }
 
+    /// Like [`confirmed_at`](Self::confirmed_at), but that majority, or the member that has passed the lease on, had this
+    /// node's view.
+    pub(crate) fn agreed_at(&self) -> Instant {
+        self.agreed_at
+    }
+
     /// How many voters there are. 0: none yet.
     pub fn count_voters(&self) -> usize {
         self.state.voters.as_ref().map_or(0, |voters| voters.members.len())
@@ -322,6 +336,19 @@ impl Majority {
     /// Polls soon, unless the lease has only just begun.
     pub fn renew_soon(&mut self, now: Instant) {
         self.renew_at = self.renew_at.min(now.max(self.lease_until - (LEASE - 2 * PAUSE_MIN)));
+    }
+
+    /// Polls soon, even if another node renews the lease meanwhile.
+    pub(crate) fn ask_all(&mut self) {
+        self.is_urgent = true;
+    }
+
+    /// Whether a member's last answer shows that it knows what this node has announced at that time.
+    pub(crate) fn has_heard_of(&self, node: NodeId, announced_at: Instant) -> bool {
+        self.heard.get(&node).is_some_and(|heard| {
+            let delay = if heard.agrees { Duration::ZERO } else { SPREADS_WITHIN };
+            heard.asked >= announced_at + delay
+        })
     }
 
     /// A node without a lease may get one under the new view.
@@ -409,6 +436,7 @@ impl Majority {
         // The rule begins once all members can vote.
         if self.state.voters.is_none() && view.has_earlier_release() {
             self.extend_lease(view, now + LEASE);
+            self.agreed_at = now;
         }
         if self.proposal.is_none() {
             self.pace.begin_poll();
@@ -457,7 +485,7 @@ impl Majority {
         if self.expected.is_none() {
             self.polled_at = now;
         }
-        let agrees = digest == view.digest();
+        let agrees = view.agrees_with(digest);
         let (Kind::Answer(echo) | Kind::Grant(echo)) = kind else {
             if let Kind::Poll(Some(request)) = &kind
                 && status.edition == self.edition()
@@ -481,7 +509,11 @@ impl Majority {
         // The sender had this much of its lease left after `echo`. A node that has lost its lease must first know who owns its keys now.
         let is_same_cluster = status.edition.zip(self.edition()).is_some_and(|(one, other)| one.is_related(other));
         if lease_ms > 0 && is_same_cluster && (agrees || self.has_lease(now)) {
-            self.extend_lease(view, echo + Duration::from_millis(lease_ms.into()).min(LEASE));
+            let until = echo + Duration::from_millis(lease_ms.into()).min(LEASE);
+            self.extend_lease(view, until);
+            if agrees {
+                self.agreed_at = self.agreed_at.max(until - LEASE);
+            }
         }
         let is_news = self.heard.get(&from).is_none_or(|heard| heard.asked <= echo);
         if matches!(kind, Kind::Answer(_)) && is_news {
@@ -504,6 +536,9 @@ impl Majority {
                 self.renew_at = asked + RENEWED_AFTER;
             }
         }
+        if self.agreed_at < asked && self.does_quorum_agree(asked) {
+            self.agreed_at = asked;
+        }
         let has_renewed = self.lease_until >= asked + LEASE;
         for (node, sent) in std::mem::take(&mut self.ungranted) {
             let Some(status) = self.heard.get(&node).map(|heard| heard.status.clone()) else { continue };
@@ -525,6 +560,11 @@ impl Majority {
         };
         self.is_quorum(&voters.members, counts)
             && self.highest_accepted(|_| true).is_none_or(|(members, _)| self.is_quorum(members, counts))
+    }
+
+    fn does_quorum_agree(&self, asked: Instant) -> bool {
+        let agrees = |heard: &LastAnswer| heard.asked >= asked && heard.agrees;
+        self.state.voters.as_ref().is_some_and(|voters| self.is_quorum(&voters.members, agrees))
     }
 
     fn is_quorum(&self, members: &[Voter], counts: impl Fn(&LastAnswer) -> bool) -> bool {

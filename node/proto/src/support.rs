@@ -10,8 +10,10 @@ use std::time::Duration;
 use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Instant, LeaseScope, Membership, NodeId, Phase, Rng, State};
 
+use self::countdowns::{Countdowns, Majorities};
 use self::holding::Holding;
 pub use self::holding::Permission;
+use self::introduction::Introduction;
 use self::lengths::Lengths;
 pub(crate) use self::message::Message;
 use self::message::{Answer, Grant, Named, Voice, Wish};
@@ -23,7 +25,9 @@ use self::verdict::Verdict;
 use crate::leases::{self, Tolerance, outlasting};
 use crate::majority::Majority;
 
+mod countdowns;
 mod holding;
+mod introduction;
 mod lengths;
 mod message;
 mod poll;
@@ -62,6 +66,8 @@ pub(crate) struct Support {
     verdict: Option<Verdict>,
     /// The members that were removed, and that no verdict has cleared since.
     leaseholders: OrderedMap<NodeId, Leaseholder>,
+    countdowns: Countdowns,
+    introduction: Introduction,
     unsupported: Vec<Unsupported>,
     outbox: VecDeque<(NodeId, Message)>,
 }
@@ -84,6 +90,8 @@ impl Support {
             holding: Holding::default(),
             verdict: None,
             leaseholders: OrderedMap::new(),
+            countdowns: Countdowns::default(),
+            introduction: Introduction::default(),
             unsupported: Vec::new(),
             outbox: VecDeque::new(),
         }
@@ -110,6 +118,9 @@ impl Support {
 
     /// Until when this node may serve keys.
     pub(crate) fn for_keys(&self) -> Permission {
+        if !self.introduction.is_done() {
+            return Permission::default();
+        }
         if self.regime.needs_support() { self.holding.for_keys() } else { Permission::UNLIMITED }
     }
 
@@ -133,8 +144,34 @@ impl Support {
         self.holding.fallback_left(now)
     }
 
-    pub(crate) fn leaseholders(&self) -> impl Iterator<Item = (NodeId, LeaseScope)> + Clone {
-        self.leaseholders.iter().map(|(node, holder)| (*node, holder.scope))
+    /// The removed members that a verdict or a countdown has yet to clear.
+    pub(crate) fn leaseholders(&self, membership: &Membership) -> OrderedMap<NodeId, LeaseScope> {
+        let is_down = |node: &NodeId| membership.member(*node).is_some_and(|member| member.state == State::Down);
+        let by_verdict = self.leaseholders.iter().map(|(node, holder)| (*node, holder.scope));
+        let by_countdown = self.countdowns.members().filter(is_down).map(|node| (node, LeaseScope::KeysAndTasks));
+        by_verdict.chain(by_countdown).collect()
+    }
+
+    /// A member has become a suspect.
+    pub(crate) fn note_suspicion(&mut self, now: Instant, node: NodeId) {
+        if self.regime.has_lease() && !self.is_trusted(now) {
+            self.countdowns.begin(now, node);
+        }
+    }
+
+    /// Another voter has a new process.
+    pub(crate) fn note_restart_of_voter(&mut self, now: Instant) {
+        self.countdowns.note_restart(now);
+    }
+
+    /// From when a majority has to confirm this node's view, so that the lease of another member ends.
+    pub(crate) fn awaits_majority_from(&self) -> Option<Instant> {
+        self.countdowns.awaits_poll_from()
+    }
+
+    /// Whether this node should ask all members now whether they have heard that it takes keys.
+    pub(crate) fn take_introduction(&mut self, now: Instant) -> bool {
+        self.introduction.take_poll(now)
     }
 
     /// A member that was present is down.
@@ -170,6 +207,7 @@ impl Support {
     /// Follows the membership and the majority lease, and decides which removed members may still have a lease.
     pub(crate) fn follow_members(&mut self, now: Instant, context: Context<'_>) {
         self.follow_regime(now, context);
+        self.follow_countdowns(now, context);
         let verdict = &self.verdict;
         let promises = &self.promises;
         self.leaseholders.retain(|node, holder| {
@@ -184,6 +222,19 @@ impl Support {
             // Until its removal, the member could get this node's consent to start tasks, under a later lease.
             scope.is_some() || verdict.polled_at < holder.removed_at
         });
+    }
+
+    fn follow_countdowns(&mut self, now: Instant, Context { membership, majority }: Context<'_>) {
+        // With its next majority, the node waits for all absent voters.
+        if !self.regime.has_lease() {
+            self.countdowns.clear();
+        }
+        let is_accused =
+            |node| membership.member(node).is_some_and(|it| matches!(it.state, State::Suspect | State::Down));
+        let confirmed_at = majority.confirmed_at();
+        // The views of a cluster without a mesh may differ for long.
+        let agreed_at = if membership.is_mesh() { majority.agreed_at() } else { confirmed_at };
+        self.countdowns.follow(now, Majorities { confirmed_at, agreed_at }, is_accused);
     }
 
     fn follow_regime(&mut self, now: Instant, context: Context<'_>) {
@@ -207,6 +258,11 @@ impl Support {
 
     /// Follows this node's own record, and puts its last lease to use once its view has all other holders.
     pub(crate) fn follow_own(&mut self, now: Instant, context: Context<'_>) {
+        let former_owners = || {
+            let present = self.regime.unsupported_owners(context.membership);
+            present.chain(self.countdowns.members()).collect()
+        };
+        self.introduction.follow(now, context, &self.countdowns, former_owners);
         if !self.regime.needs_support() {
             return;
         }
@@ -230,8 +286,9 @@ impl Support {
     }
 
     pub(crate) fn poll_timeout(&self) -> Option<Instant> {
-        let next_poll = self.regime.needs_support().then(|| self.poller.poll_at())?;
-        Some(self.holding.poll_timeout().map_or(next_poll, |at| at.min(next_poll)))
+        let of_support = [Some(self.poller.poll_at()), self.holding.poll_timeout()];
+        let of_support = of_support.into_iter().filter(|_| self.regime.needs_support());
+        of_support.chain([self.introduction.poll_timeout()]).flatten().min()
     }
 
     pub(crate) fn handle_timeout(&mut self, now: Instant, context: Context<'_>) {

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use swimring_membership::{Instant, NodeId, Peer};
+use swimring_membership::{Instant, NodeId, Peer, State};
 
 use super::Control;
-use crate::leases::Tolerance;
+use crate::leases::{Tolerance, outlasting};
 use crate::majority::{self, Remembered};
 use crate::support::{Context, Message, Permission, Support};
 
@@ -64,16 +64,44 @@ impl Control {
         }
     }
 
+    /// A node without the rule may pass requests on to members that obey it, and then has to wait for their leases too.
+    pub(super) fn expect_leases(&mut self) {
+        let obeys_rule = self.majority.lease_until().is_some();
+        let is_beside_epochs = !obeys_rule && self.gate.are_epochs_on();
+        let length = outlasting(self.support.tolerance().lease());
+        self.membership.expect_leases(if obeys_rule || is_beside_epochs { length } else { Duration::ZERO });
+        // Without epochs, values rely on the ring too.
+        self.membership.allow_leaseholders(self.majority.follows_epochs() || is_beside_epochs);
+    }
+
+    /// Follows a change of another member's state or incarnation.
+    pub(super) fn count_down_leases(&mut self, now: Instant, node: NodeId, state: State, has_restarted: bool) {
+        if has_restarted && self.majority.voters().any(|voter| voter == node) {
+            self.support.note_restart_of_voter(now);
+        }
+        if state == State::Suspect {
+            self.support.note_suspicion(now, node);
+        }
+    }
+
     /// Tells membership which of its removed members may still have a lease.
     pub(super) fn follow_leaseholders(&mut self, now: Instant) {
         self.with_support(|support, context| support.follow_members(now, context));
-        if self.membership.follow_voters(self.support.leaseholders(), self.support.is_trusted(now)) {
+        let leaseholders = self.support.leaseholders(&self.membership);
+        if self.membership.follow_voters(leaseholders, self.support.is_trusted(now)) {
             self.majority.on_view_changed(now);
+        }
+        // Without a mesh, one node polls for all, at its own pace.
+        if let Some(at) = self.support.awaits_majority_from().filter(|_| self.membership.is_mesh()) {
+            self.majority.renew_soon(at);
         }
     }
 
     pub(super) fn follow_own_leases(&mut self, now: Instant) {
         self.with_support(|support, context| support.follow_own(now, context));
+        if self.support.take_introduction(now) {
+            self.majority.ask_all();
+        }
         self.majority.set_supported_until(self.support.long_lease_until());
         if std::mem::replace(&mut self.is_suspended, self.support.is_suspended()) != self.is_suspended {
             self.membership.note_other_leases();

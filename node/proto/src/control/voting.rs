@@ -5,7 +5,6 @@ use swimring_membership::{Formats, Instant, Member, Membership, NodeId, Peer, Ph
 use super::Control;
 use crate::affiliation::Past;
 use crate::epochs::{Owner, StoreStatus, fit_into_list};
-use crate::leases;
 use crate::majority::{Electorate, Majority, Message};
 
 fn can_vote(member: &Member) -> bool {
@@ -98,7 +97,11 @@ impl Electorate for Membership {
 
     fn digest(&self) -> u32 {
         // A node that joins now never learns of the leaseholders, so it gets no lease before theirs have ended.
-        self.leaseholders().map(NodeId::to_u128).fold(self.roster().digest(), u128::wrapping_add) as u32
+        self.agreed_leaseholders().map(NodeId::to_u128).fold(self.roster().digest(), u128::wrapping_add) as u32
+    }
+
+    fn agrees_with(&self, digest: u32) -> bool {
+        digest == Electorate::digest(self) || digest == self.roster().digest() as u32
     }
 }
 
@@ -132,7 +135,6 @@ impl Control {
     /// See [`Majority::obey`].
     #[doc(hidden)]
     pub fn obey_majority(&mut self, now: Instant, expected: usize) {
-        self.membership.expect_leases(leases::outlasting(self.support.tolerance().lease()));
         self.command_majority(now, |majority| majority.obey(expected));
     }
 
@@ -202,7 +204,7 @@ mod tests {
 
     /// A joiner waits for absent voters anyway. Only this protects a leaseholder without a vote.
     #[test]
-    fn a_view_with_a_leaseholder_agrees_with_none_that_lacks_it() {
+    fn a_view_that_lacks_a_leaseholder_agrees_with_none_that_has_it() {
         let [mut informed, uninformed, silent] = [1, 1, 2].map(node);
         informed.expect_leases(Duration::from_secs(60));
         informed.allow_leaseholders(true);
@@ -213,6 +215,8 @@ mod tests {
             if now == Instant::from_millis(45_000) {
                 assert!(informed.is_leaseholder(silent.id()));
                 assert_ne!(Electorate::digest(&informed), Electorate::digest(&uninformed));
+                assert!(!uninformed.agrees_with(Electorate::digest(&informed)));
+                assert!(informed.agrees_with(Electorate::digest(&uninformed)), "it only waits for longer");
             }
         }
         assert_eq!(Electorate::digest(&informed), Electorate::digest(&uninformed));

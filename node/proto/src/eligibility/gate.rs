@@ -50,6 +50,10 @@ impl Gate {
         self.refusal = if is_guarded { obstacle(majority, membership) } else { None };
     }
 
+    pub(crate) fn are_epochs_on(&self) -> bool {
+        self.are_epochs_on
+    }
+
     /// Why this node takes no keys.
     pub(crate) fn refusal(&self) -> Option<Reason> {
         self.refusal

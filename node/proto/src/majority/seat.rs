@@ -83,7 +83,14 @@ impl Majority {
         self.state.vote.accepted = Some((super::paxos::Ballot::default(), Self::as_voters(nodes)));
     }
 
+    pub(crate) fn pretend_answered(&mut self, now: swimring_membership::Instant, node: NodeId, agrees: bool) {
+        let status =
+            super::Status { token: 0, edition: None, is_leaving: false, vote: None, addendum: Default::default() };
+        self.heard.insert(node, super::LastAnswer { asked: now, status, agrees });
+    }
+
     pub(crate) fn pretend_confirmed(&mut self, now: swimring_membership::Instant) {
         self.lease_until = now + super::LEASE;
+        self.agreed_at = now;
     }
 }

@@ -7,9 +7,10 @@ use swimring_membership::{Formats, Instant, Member, Membership, NodeId};
 
 use super::Context;
 use crate::leases::{MAJORITY, SPREADS_WITHIN, outlasting};
+use crate::majority::Electorate;
 
 /// By then, each member that served by timers needs support too, or has lost its majority lease.
-const TRUSTED_AFTER: Duration = outlasting(MAJORITY).saturating_add(SPREADS_WITHIN);
+pub(super) const TRUSTED_AFTER: Duration = outlasting(MAJORITY).saturating_add(SPREADS_WITHIN);
 
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Default)]
 enum Stage {
@@ -34,6 +35,11 @@ pub(super) struct Regime {
 }
 
 impl Regime {
+    /// Whether the node obeys the majority rule, and has a majority.
+    pub(super) fn has_lease(&self) -> bool {
+        self.stage != Stage::Idle
+    }
+
     pub(super) fn needs_support(&self) -> bool {
         matches!(self.stage, Stage::Verdicts { .. } | Stage::ReturningToTimers { .. })
     }
@@ -64,6 +70,12 @@ impl Regime {
             _ => Stage::Timers,
         };
         (before == Stage::Timers).then_some(lease_until)
+    }
+
+    /// The other owners that may serve without support. Without a mesh, this node could not ask them all.
+    pub(super) fn unsupported_owners(&self, membership: &Membership) -> impl Iterator<Item = NodeId> {
+        let applies = self.has_lease() && !self.is_pure() && membership.is_mesh();
+        membership.candidates().filter(move |node| applies && membership.owns(*node))
     }
 
     /// Without a mesh, each new poller would have to connect to all members within a lease.

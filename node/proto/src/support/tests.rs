@@ -254,7 +254,7 @@ fn a_promise_outlasts_its_lease_on_a_clock_that_is_a_tenth_slower() {
 
 #[test]
 fn timers_end_the_leases_while_a_member_runs_an_earlier_release() {
-    let mut cluster = Cluster::of_releases(&[Formats::OWN, Formats::OWN, Formats::OF_0_1_6]);
+    let mut cluster = with_timers();
     assert_eq!(cluster.nodes[0].support.for_keys(), Permission::UNLIMITED);
     assert!(!cluster.nodes[0].membership.trusts_voters());
 
@@ -266,6 +266,34 @@ fn timers_end_the_leases_while_a_member_runs_an_earlier_release() {
     let waited = cluster.run_until(|cluster| cluster.nodes[0].membership.trusts_voters());
     assert!(waited > 4_400, "its lease may have been passed on: {waited}");
     assert!(cluster.serves(0) && cluster.nodes[0].support.for_keys() != Permission::UNLIMITED);
+}
+
+fn with_timers() -> Cluster {
+    Cluster::of_releases(&[Formats::OWN, Formats::OWN, Formats::OF_0_1_6])
+}
+
+#[test]
+fn with_timers_a_node_that_takes_keys_waits_until_each_owner_has_heard_of_that() {
+    let mut cluster = with_timers();
+    cluster.retake_keys(0);
+    cluster.answer(0, 1, true);
+    cluster.answer(0, 2, false);
+    cluster.run(300);
+    assert!(!cluster.serves(0));
+    cluster.answer(0, 2, false);
+    assert!(cluster.serves(0), "gossip has had its time");
+}
+
+#[test]
+fn with_timers_a_node_that_takes_keys_waits_for_the_lease_of_a_silent_owner() {
+    let mut cluster = Cluster::of_releases(&[Formats::OWN, Formats::OF_0_1_6, Formats::OWN]);
+    cluster.retake_keys(0);
+    cluster.answer(0, 1, true);
+    cluster.run(1_000);
+    cluster.remove(0, 2);
+    assert_eq!(cluster.scope(0, 2), Some(LeaseScope::KeysAndTasks));
+    cluster.nodes.pop();
+    assert_eq!(cluster.run_until(|cluster| cluster.serves(0)), 4_400);
 }
 
 /// Nodes of all later releases have to read these.

@@ -6,14 +6,14 @@
 use std::time::Duration;
 
 use swimring_membership::ordered::OrderedMap;
-use swimring_membership::{Instant, NodeId, Phase, State};
+use swimring_membership::{Instant, NodeId, State};
 
 use self::orphans::Orphans;
 pub(crate) use self::rivals::{Rivalry, Rivals};
 pub(super) use self::tenure::Interruption;
 pub use self::tenure::Liveness;
 use self::tenure::Tenure;
-use crate::leases::{RIVALS_END_WITHIN, SPREADS_WITHIN};
+use crate::leases::SPREADS_WITHIN;
 use crate::member_report::TakeoverReport;
 use crate::view::View;
 
@@ -35,8 +35,6 @@ pub(super) enum Wait {
     NewOffer,
     /// This node may have been cut off before its offer could spread.
     UnconfirmedOffer,
-    /// A peer that counts as dead here may have refuted that, because this node is the one that is cut off.
-    LostPeer,
     /// A voter may still have a lease from an earlier majority.
     AbsentVoter,
     /// The processes of a crashed node may still run.
@@ -46,14 +44,13 @@ pub(super) enum Wait {
 impl Wait {
     /// Whether it ends only when a majority has answered a poll from its end or later.
     fn needs_majority(self) -> bool {
-        matches!(self, Self::UnconfirmedOffer | Self::LostPeer)
+        self == Self::UnconfirmedOffer
     }
 
     fn code(self) -> &'static str {
         match self {
             Self::NewOffer => "new_offer",
             Self::UnconfirmedOffer => "unconfirmed_offer",
-            Self::LostPeer => "lost_peer",
             Self::AbsentVoter => "absent_voter",
             Self::Orphans => "orphans",
         }
@@ -150,14 +147,7 @@ impl Takeover {
         let meets_more = peers.iter().any(|peer| self.peers.binary_search(peer).is_err());
         let is_down = |peer: &NodeId| view.member(*peer).is_some_and(|member| member.state == State::Down);
         self.awaits_verdict = view.trusts_voters() && peers.iter().any(is_down);
-        let earlier = std::mem::replace(&mut self.peers, peers.to_vec());
-        let lost = earlier.into_iter().filter(|peer| peers.binary_search(peer).is_err());
-        if let Some(doubt) = lost.filter_map(|peer| doubt_after(view, peer)).max() {
-            self.wait(Wait::LostPeer, now + doubt);
-        }
-        if !view.members().any(|member| member.state == State::Down) {
-            self.waits.remove(&Wait::LostPeer);
-        }
+        self.peers = peers.to_vec();
         if let Some(killed_at) = self.orphans.as_mut().and_then(|orphans| orphans.follow(now, view, peers)) {
             self.wait(Wait::Orphans, killed_at);
         }
@@ -198,17 +188,4 @@ impl Takeover {
         let Start::NotBefore { at, reason } = self.start() else { return None };
         Some(TakeoverReport { reason: reason.code().into(), left_ms: at.since(now).as_millis() as u64 })
     }
-}
-
-/// For how long after the loss of this peer a majority proves nothing. `None` if it has withdrawn its offer, if
-/// a verdict has cleared it, and in the default mode.
-fn doubt_after(view: &View, peer: NodeId) -> Option<Duration> {
-    view.agreement().filter(|_| !view.trusts_voters())?;
-    let peer = view.member(peer)?;
-    let may_have_restarted = peer.is_in_service() && peer.record.phase() == Phase::Joining;
-    if may_have_restarted {
-        // It has forgotten whether it has renewed the lease of a member that counts as dead here.
-        return Some(RIVALS_END_WITHIN);
-    }
-    (peer.state == State::Down).then_some(SPREADS_WITHIN)
 }

@@ -40,13 +40,14 @@ impl Node {
             self.remove(now, member.node);
         }
         self.with_support(|support, context| support.follow_members(now, context));
-        self.membership.follow_voters(self.support.leaseholders(), self.support.is_trusted(now));
+        self.membership.follow_voters(self.support.leaseholders(&self.membership), self.support.is_trusted(now));
         self.with_support(|support, context| support.follow_own(now, context));
     }
 
     fn remove(&mut self, now: Instant, node: NodeId) {
         if self.membership.roster().present(node).is_some() {
             self.membership.remove_unsupported(now, node, 1);
+            self.support.note_suspicion(now, node);
             self.support.note_removal(now, node);
         }
     }
@@ -107,6 +108,21 @@ impl Cluster {
     pub(super) fn remove(&mut self, at: usize, number: usize) {
         let id = self.id(number);
         self.nodes[at].remove(self.now, id);
+        self.nodes[at].follow(self.now);
+    }
+
+    /// A node gives up its keys, and takes them again.
+    pub(super) fn retake_keys(&mut self, number: usize) {
+        for phase in [Phase::Joining, Phase::Ready] {
+            self.nodes[number].membership.set_phase(self.now, phase);
+            self.nodes[number].follow(self.now);
+        }
+    }
+
+    /// A member answers a poll of the majority rule, with the same view or with another one.
+    pub(super) fn answer(&mut self, at: usize, number: usize, agrees: bool) {
+        let id = self.id(number);
+        self.nodes[at].majority.pretend_answered(self.now, id, agrees);
         self.nodes[at].follow(self.now);
     }
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use swimring_membership::{Commitments, Membership, Preset};
+use swimring_membership::{Commitments, Membership, Phase, Preset};
 use swimring_ring::Placement;
 
 use super::*;
@@ -67,22 +67,4 @@ fn external_work_waits_for_the_lease_of_the_slowest_preset() {
     takeover.expect_orphans();
     takeover.note_offer(at(0), &in_majority_mode(&local), Witnesses::None);
     assert_eq!(takeover.start(), Start::NotBefore { at: at(300) + slow.stall_limit(), reason: Wait::Orphans });
-}
-
-#[test]
-fn the_vote_of_a_restarted_peer_counts_only_after_the_leases_that_it_may_have_renewed() {
-    let [mut local, silent, mut restarted] = [0, 1, 2].map(|number| member(number, 2, Preset::Lan));
-    local.merge_record(at(0), silent.id(), silent.record().bytes()).unwrap();
-    let mut now = at(0);
-    while local.member(silent.id()).unwrap().state != State::Down {
-        now = now + Duration::from_millis(10);
-        local.handle_timeout(now);
-        while local.poll_event().is_some() || local.poll_transmit(&mut Vec::new()).is_some() {}
-    }
-    let mut takeover = Takeover::default();
-    takeover.follow(now, &in_majority_mode(&local), &[restarted.id()], ALIVE);
-    restarted.set_phase(at(0), Phase::Joining);
-    local.merge_record(now, restarted.id(), restarted.record().bytes()).unwrap();
-    takeover.follow(now, &in_majority_mode(&local), &[], ALIVE);
-    assert_eq!(takeover.start(), Start::NotBefore { at: now + RIVALS_END_WITHIN, reason: Wait::LostPeer });
 }
