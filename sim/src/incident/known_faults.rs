@@ -31,8 +31,6 @@ known_faults! {
     ReturnToAVolumeDelaysRequests,
     HolderStartsBesideSilentSeeds,
     ReturningHolderDelaysKeysInAGap,
-    OlderReleaseMakesTwoOwners,
-    MemberWithoutTheRuleMakesTwoOwners,
     DriftingClockExpiresCalls,
     ReturningLeaverHidesALoss,
     SecondPartitionHidesAConflict,

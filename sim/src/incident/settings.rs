@@ -34,8 +34,6 @@ pub(crate) struct Settings {
     pub(super) is_small_lan: bool,
     /// Whether all nodes run a release that removes a killed process at once.
     pub(super) has_quick_failover: bool,
-    /// Whether a node may run a release that needs timers to end leases.
-    pub(super) has_older_release: bool,
     /// How long a node that hears nobody may wait before it continues alone.
     pub(super) isolation: Duration,
     /// How long all replicas of the stored data take through one link or disk.
@@ -99,7 +97,6 @@ impl Settings {
             detection,
             is_small_lan: options.preset != Preset::Wan && script.nodes.len() <= SMALL_CLUSTER_MAX && !is_slow(script),
             has_quick_failover: script.oldest_release() > Release::Of014,
-            has_older_release: script.oldest_release() <= Release::Of016,
             isolation,
             rebalancing: transfer_time(script) * (1 + u32::from(options.copies)),
             has_slow_links: is_slow(script),

@@ -5,13 +5,12 @@ use std::time::Duration;
 use super::circumstances::Circumstances;
 use super::full_stores;
 use super::loss_rules::Case;
-use super::owners::HANDOVER_MAX;
 use crate::incident::findings::{Breach, Property, Subject};
 use crate::incident::history::{NodeState, Nodes, Operation, Outcome, Period, Process, Snapshot, Volume, overlap};
 use crate::incident::known_faults::KnownFault;
 use crate::incident::script::Kind;
 
-/// A majority's lease, and the time for which a partition that has moved can matter to it.
+/// A majority's lease.
 const LEASE: Duration = Duration::from_secs(4);
 
 pub(super) fn recognise(run: &Circumstances<'_>, breach: &Breach) -> Option<KnownFault> {
@@ -128,59 +127,10 @@ impl Inquiry<'_> {
 
     fn of_leases(&self) -> Option<KnownFault> {
         match self.property {
-            Property::OneOwner if self.has_partition_beside_member_without_rule() => {
-                Some(KnownFault::MemberWithoutTheRuleMakesTwoOwners)
-            }
-            Property::OneOwner if self.have_timers_failed() => Some(KnownFault::OlderReleaseMakesTwoOwners),
             Property::Serves if self.has_holder_awaited_seeds() => Some(KnownFault::HolderStartsBesideSilentSeeds),
             Property::Serves if self.has_gap_awaited_holder() => Some(KnownFault::ReturningHolderDelaysKeysInAGap),
             _ => None,
         }
-    }
-
-    /// Whether timers may have ended the leases, in a situation in which the views differ on when they do.
-    fn have_timers_failed(&self) -> bool {
-        self.run.settings.has_older_release
-            && (self.has_partition_moved() || self.has_paused_in_its_start() || self.has_started_before_cut())
-    }
-
-    /// Whether a partition has begun within the last lease, while a member knows nothing of leases.
-    fn has_partition_beside_member_without_rule(&self) -> bool {
-        let recently = self.at.saturating_sub(LEASE)..=self.at;
-        let mut nodes = self.run.around(&self.moment()).iter().flat_map(|now| &now.nodes);
-        nodes.any(|node| node.lacks_rule) && self.run.splits.iter().any(|split| recently.contains(&split.start))
-    }
-
-    /// Whether a node that has just started pauses before the handover of its keys has ended.
-    fn has_paused_in_its_start(&self) -> bool {
-        let handover = self.run.around(&(self.at..self.at + HANDOVER_MAX));
-        let before = self.run.around(&(self.at.saturating_sub(LEASE)..self.at));
-        let mut paused = handover.iter().flat_map(|now| now.nodes_with(|node| node.process == Process::Paused));
-        paused.any(|node| before.iter().any(|now| !now.nodes[node].process.exists()))
-    }
-
-    /// Whether two different partitions have followed each other within the last two leases.
-    fn has_partition_moved(&self) -> bool {
-        self.has_several_partitions(&(self.at.saturating_sub(2 * LEASE)..self.at))
-    }
-
-    fn has_several_partitions(&self, period: &Period) -> bool {
-        let phases = self.run.phases.iter().filter(|phase| overlap(&phase.period, period) && phase.has_faults());
-        let partitions = Vec::from_iter(phases.map(|phase| Vec::from_iter(phase.nodes.iter().map(|(_, links)| links))));
-        partitions.windows(2).any(|pair| pair[0] != pair[1])
-    }
-
-    /// Whether a node was still starting when a partition began, within the last two leases.
-    fn has_started_before_cut(&self) -> bool {
-        let recently = self.at.saturating_sub(2 * LEASE)..self.at;
-        let mut cuts = self.run.splits.iter().map(|split| split.start).filter(|began| recently.contains(began));
-        cuts.any(|began| self.has_node_started(&(began.saturating_sub(LEASE)..began)))
-    }
-
-    fn has_node_started(&self, period: &Period) -> bool {
-        let snapshots = self.run.around(period);
-        let was_down = |node: &usize| snapshots.iter().any(|now| !now.nodes[*node].process.exists());
-        snapshots.last().is_some_and(|now| now.nodes_with(|node| node.process.exists()).iter().any(was_down))
     }
 
     /// Whether an operation has timed out while a node with data files was still waiting for its seeds.
@@ -250,6 +200,12 @@ impl Inquiry<'_> {
         let episode = run.episodes.iter().find(|episode| episode.end == self.at)?;
         let has_cause = self.has_several_partitions(episode) && full_stores::has_full_node(run, episode);
         (self.property == Property::LossIsCounted && has_cause).then_some(KnownFault::SecondPartitionHidesAConflict)
+    }
+
+    fn has_several_partitions(&self, period: &Period) -> bool {
+        let phases = self.run.phases.iter().filter(|phase| overlap(&phase.period, period) && phase.has_faults());
+        let partitions = Vec::from_iter(phases.map(|phase| Vec::from_iter(phase.nodes.iter().map(|(_, links)| links))));
+        partitions.windows(2).any(|pair| pair[0] != pair[1])
     }
 }
 

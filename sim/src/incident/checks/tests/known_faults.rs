@@ -3,48 +3,6 @@
 use super::*;
 use crate::incident::history::{NodeState, Process};
 
-const OLDER: &str = "nodes 3 release=0.1.6 ; options --expect 3 --majority";
-
-#[test]
-fn two_owners_are_known_only_beside_an_older_release_and_after_a_partition_has_moved() {
-    let take_turns = |story: Story| story.serve_alone(&[N2, N3]).serve(&[N1, N2].repeat(6));
-    let cut = |plan| Story::of(plan).at(10).cut(&[N1]);
-    let moved = |plan| cut(plan).at(12).settle().cut(&[N2]);
-    take_turns(moved(OLDER)).assert_shows(KnownFault::OlderReleaseMakesTwoOwners);
-    take_turns(moved(MAJORITY)).assert_is_new(Property::OneOwner);
-    take_turns(cut(OLDER)).assert_is_new(Property::OneOwner);
-}
-
-#[test]
-fn two_owners_in_one_partition_are_known_only_if_a_node_has_started_just_before_it() {
-    let cut_at = |second| {
-        let restarted = Story::of(OLDER).at(5).crash(&[N3]).at(9).start(&[N3]).settle();
-        restarted.at(second).cut(&[N1]).serve_alone(&[N2, N3]).serve(&[N1, N2].repeat(6))
-    };
-    cut_at(10).assert_shows(KnownFault::OlderReleaseMakesTwoOwners);
-    cut_at(30).assert_is_new(Property::OneOwner);
-}
-
-#[test]
-fn two_owners_are_known_beside_a_member_without_the_rule_only_when_a_partition_begins() {
-    let take_turns_at = |second| {
-        let cut = Story::of(MAJORITY).at(5).change(&[N3], |node| node.lacks_rule = true).at(10).cut(&[N1]);
-        cut.at(second).serve_alone(&[N2, N3]).serve(&[N1, N2].repeat(6))
-    };
-    take_turns_at(11).assert_shows(KnownFault::MemberWithoutTheRuleMakesTwoOwners);
-    take_turns_at(30).assert_is_new(Property::OneOwner);
-}
-
-#[test]
-fn two_owners_are_known_beside_a_pause_only_if_that_node_has_just_started() {
-    let pause_at = |second| {
-        let restarted = Story::of(OLDER).at(5).crash(&[N2]).at(9).start(&[N2]).settle();
-        restarted.at(second).change(&[N2], |node| node.process = Process::Paused).serve(&[N1, N2].repeat(6))
-    };
-    pause_at(10).assert_shows(KnownFault::OlderReleaseMakesTwoOwners);
-    pause_at(30).assert_is_new(Property::OneOwner);
-}
-
 #[test]
 fn a_timeout_beside_a_returning_member_is_known_only_in_a_gap() {
     let wait = |has_gap| {
