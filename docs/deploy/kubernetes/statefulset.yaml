@@ -109,4 +109,5 @@ spec:
       spec:
         accessModes: [ReadWriteOnce]
         # "Sizing" in docs/production.md says how much room the data files need.
-        resources: { requests: { storage: 4Gi } }
+        # 2.5 times the memory.
+        resources: { requests: { storage: 5Gi } }
