@@ -6,15 +6,18 @@ fail() {
     exit 1
 }
 
+as_root() {
+    if [ "$EUID" = 0 ]; then "$@"; else sudo --non-interactive "$@"; fi
+}
+
 # need PACKAGE COMMAND...: installs the Debian package unless the command succeeds.
 need() {
-    local package=$1 as_root=()
+    local package=$1
     shift
     "$@" &>/dev/null && return
     echo "installing $package"
-    [ "$EUID" = 0 ] || as_root=(sudo --non-interactive)
-    "${as_root[@]}" apt-get update -qq
-    "${as_root[@]}" env DEBIAN_FRONTEND=noninteractive apt-get install -qq --no-install-recommends "$package"
+    as_root apt-get update -qq
+    as_root env DEBIAN_FRONTEND=noninteractive apt-get install -qq --no-install-recommends "$package"
     "$@"
 }
 
