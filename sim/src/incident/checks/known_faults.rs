@@ -150,7 +150,9 @@ impl Inquiry<'_> {
         };
         self.run.around(&operation.time).iter().any(|now| {
             let caller = &now.nodes[operation.node];
-            let is_returning = |member: &usize| now.nodes[*member].reason.as_deref() == Some("no_majority");
+            // A node that has restarted with its files names the second reason first.
+            let lacks_majority = |reason: &str| matches!(reason, "no_majority" | "awaits_saved_nodes");
+            let is_returning = |member: &usize| now.nodes[*member].reason.as_deref().is_some_and(lacks_majority);
             caller.has_gap && caller.present.iter().any(is_returning)
         })
     }
