@@ -15,7 +15,6 @@ from typing import NamedTuple
 
 import footprint
 import front
-import majority
 import pipelines
 import rebalancing
 import redis
@@ -215,24 +214,29 @@ def measure_memory(builds: list[Build]) -> Iterator[Sample]:
                 yield Sample(figure, name, footprint.bytes_per_item(servers, case))
 
 
+def rate_of(servers: Servers, load: Load) -> float:
+    if isinstance(servers, Etcd):
+        return servers.rate(load)
+    return load.run(servers.ports["a"]).per_second
+
+
 def measure_etcd(builds: list[Build]) -> Iterator[Sample]:
-    with clusters_beside(Etcd(on_loopback(["a", "b", "c"])), builds, majority.durable_cluster) as contenders:
+    with clusters_beside(Etcd(on_loopback(["a", "b", "c"])), builds, pipelines.durable_cluster) as contenders:
         for command, title in {"set": "Durable writes/s", "get": "Linearizable reads/s"}.items():
             for name, servers in contenders.items():
-                yield Sample(Figure(title, "etcd"), name, majority.rate_of(servers, Load(command, requests=30_000)))
+                yield Sample(Figure(title, "etcd"), name, rate_of(servers, Load(command, requests=30_000)))
 
 
 def measure_pipelines(builds: list[Build]) -> Iterator[Sample]:
-    with clusters_beside(pipelines.durable_redis(), builds, majority.durable_cluster) as contenders:
+    with clusters_beside(pipelines.durable_redis(), builds, pipelines.durable_cluster) as contenders:
         for case in pipelines.CASES:
             for name, servers in contenders.items():
                 yield Sample(Figure(f"{case}, writes/s", "Redis"), name, pipelines.writes_per_second(servers, case))
 
 
 def request_rate(port: int) -> float:
-    route = front.Route(port, processes=[])
-    front.run_wrk(route, seconds=1)  # Warms up.
-    return front.run_wrk(route, seconds=2).per_second
+    front.requests_per_second(port, seconds=1)  # Warms up.
+    return front.requests_per_second(port, seconds=2)
 
 
 def measure_front_door(builds: list[Build]) -> Iterator[Sample]:

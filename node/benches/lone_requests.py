@@ -5,46 +5,23 @@
 
 Needs Linux, ip, redis-server and redis-benchmark. Packets have at most 1,500 bytes, as on ordinary Ethernet. The CPU
 time is that of all servers together, for one command. Prints one line of JSON for each figure.
-
-`--relay` adds the floor for one client: three processes that send the same messages over bare quinn, and do nothing
-else. `cargo bench -p swimring-benches --bench relay --no-run` builds that program, and prints its path.
 """
 
 import json
-import socket
 from concurrent.futures import ThreadPoolExecutor
 
 from harness.cluster import Cluster
-from harness.hosts import LOOPBACK, Host, claim_network, on_loopback
+from harness.hosts import Host, claim_network, on_loopback
 from harness.processes import run_line
 from harness.redis_benchmark import Load
 from harness.redis_servers import Redis
-from harness.script import argument_parser, program_path, require, run_benchmark
+from harness.script import argument_parser, require, run_benchmark
 from harness.servers import Servers
 
 COMMANDS = ["set", "get"]
 SIZES = [3, 6, 12]
 CLIENTS_PER_NODE = 24
 KEYS = 10_000
-FIRST_RELAY_PORT = 7000
-
-
-class Relays(Servers):
-    def __init__(self, program: str, hosts: list[Host]) -> None:
-        super().__init__(hosts)
-        self.program = program
-        self.ports = {name: FIRST_RELAY_PORT + index for index, name in enumerate(self.names)}
-
-    def command(self, name: str) -> list[str]:
-        addresses = [f"{host.address}:{FIRST_RELAY_PORT}" for host in self.hosts.values()]
-        return [self.program, "--me", str(self.names.index(name)), "--port", str(self.ports[name]), *addresses]
-
-    def wait_for_start(self, name: str) -> None:
-        self.wait_until(name, self.accepts_clients)
-
-    def accepts_clients(self, name: str) -> bool:
-        with socket.socket() as client:
-            return client.connect_ex((LOOPBACK, self.ports[name])) == 0
 
 
 def hosts_of(size: int) -> list[Host]:
@@ -78,18 +55,13 @@ def measure_size(cluster: Cluster) -> None:
 
 
 def main() -> None:
-    parser = argument_parser(__doc__)
-    parser.add_argument("--relay", type=program_path, help="the path of the benchmark `relay`")
-    arguments = parser.parse_args()
+    arguments = argument_parser(__doc__).parse_args()
     require("ip", "redis-server", "redis-benchmark")
     claim_network()
     run_line("ip link set lo mtu 1500")
     run_line("ip address add 10.76.0.1/24 dev lo")
     with Redis(on_loopback(["a", "b"])).running() as redis:
         measure_one_client("redis", redis)
-    if arguments.relay:
-        with Relays(arguments.relay, hosts_of(SIZES[0])).running() as relays:
-            measure_one_client("relay", relays)
     for size in SIZES:
         with Cluster(arguments.program, hosts_of(size)).running() as cluster:
             # Opens the connections.

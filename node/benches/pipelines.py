@@ -11,7 +11,7 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from statistics import median
 
-import majority
+from harness.cluster import Cluster
 from harness.hosts import on_loopback
 from harness.redis_client import Client
 from harness.redis_servers import Redis
@@ -43,6 +43,10 @@ CASES: dict[str, Callable[[int, str], list[Command]]] = {
 }
 
 
+def durable_cluster(program: str) -> Cluster:
+    return Cluster(program, on_loopback(["a", "b", "c"]), ["--majority", "--save-sync"], saves=True)
+
+
 def durable_redis() -> Redis:
     return Redis(on_loopback(["a", "b"]), ["--appendfsync", "always"], saves=True)
 
@@ -71,7 +75,7 @@ def main() -> None:
     parser = argument_parser(__doc__)
     parser.add_argument("--rounds", type=int, default=5)
     arguments = parser.parse_args()
-    with majority.durable_cluster(arguments.program).running() as cluster, durable_redis().running() as redis:
+    with durable_cluster(arguments.program).running() as cluster, durable_redis().running() as redis:
         for case in CASES:
             rounds = [(writes_per_second(cluster, case), writes_per_second(redis, case)) for _ in range(arguments.rounds)]
             ours, theirs = (median(rates) for rates in zip(*rounds))

@@ -29,9 +29,8 @@ http {{
 class Nginx(Servers):
     """`main` and `http` are the directives of those contexts. In them, `$name` and `$port` are those of a server."""
 
-    def __init__(self, hosts: Sequence[Host], main: str, http: str, port: int = 8080, program: str = "nginx") -> None:
+    def __init__(self, hosts: Sequence[Host], main: str, http: str, port: int = 8080) -> None:
         super().__init__(hosts)
-        self.program = program
         self.config = Template(CONFIG.format(main=main, http=http))
         self.ports = {host.name: host.port(port) for host in hosts}
         if "master_process off" not in main:
@@ -43,7 +42,7 @@ class Nginx(Servers):
         (self.directory / f"{name}.conf").write_text(config)
 
     def command(self, name: str) -> list[str]:
-        return [self.program, "-e", "stderr", "-p", str(self.directory), "-c", f"{name}.conf"]
+        return ["nginx", "-e", "stderr", "-p", str(self.directory), "-c", f"{name}.conf"]
 
     def wait_for_start(self, name: str) -> None:
         self.wait_until(name, lambda name: responds_with_200(self.hosts[name], self.ports[name]))

@@ -1,11 +1,9 @@
 """Runs tools and background functions, and reads what tools print."""
 
-import contextlib
-import multiprocessing
 import re
 import subprocess
 import sys
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 
 
@@ -28,15 +26,3 @@ def find(pattern: str, output: str) -> re.Match[str]:
     if match is None:
         sys.exit(f"cannot find `{pattern}` in this output:\n{output}")
     return match
-
-
-@contextlib.contextmanager
-def in_background(function: Callable[[], None]) -> Iterator[None]:
-    """Runs a function until the block ends. It gets its own process, so that it never waits for the caller's GIL."""
-    process = multiprocessing.get_context("fork").Process(target=function, daemon=True)
-    process.start()
-    try:
-        yield
-    finally:
-        process.kill()
-        process.join()

@@ -1,6 +1,4 @@
 //! What the tests share: nodes, clusters and examples, the clients that talk to them, and waits with deadlines.
-//!
-//! `node/benches/processes.rs` includes this file, and finds its modules only by their explicit paths.
 
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
@@ -11,19 +9,12 @@ pub(crate) use self::node::{Node, wait_for_agreement};
 pub(crate) use self::process::{PROGRAM, Process, run, swimring};
 pub(crate) use self::testbed::Testbed;
 
-#[path = "harness/example.rs"]
 pub(crate) mod example;
-#[path = "harness/http.rs"]
 pub(crate) mod http;
-#[path = "harness/node.rs"]
 pub(crate) mod node;
-#[path = "harness/pair.rs"]
 pub(crate) mod pair;
-#[path = "harness/process.rs"]
 pub(crate) mod process;
-#[path = "harness/redis.rs"]
 pub(crate) mod redis;
-#[path = "harness/testbed.rs"]
 pub(crate) mod testbed;
 
 /// How long a test waits for something that normally takes a moment. Test machines can be very slow, or busy.

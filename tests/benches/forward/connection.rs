@@ -5,8 +5,7 @@ use std::net::SocketAddr;
 use quinn::{Connection, Endpoint};
 use tokio::runtime::Runtime;
 
-#[path = "../tls/mod.rs"]
-mod tls;
+use crate::tls;
 
 /// Connects two runtimes over loopback. Returns the client's end and the server's.
 pub(crate) fn connect(client: &Runtime, server: &Runtime) -> (Connection, Connection) {

@@ -26,6 +26,7 @@ mod figures;
 mod ours;
 mod raw;
 mod redis_get;
+mod tls;
 mod tonic_unary;
 
 const BODY: usize = 128;

@@ -21,7 +21,7 @@ use crate::service::{self, Begun, CallParts, HandlerResult, Handles, Remaining};
 const CACHES: usize = 32;
 
 /// One cache for each thread that makes calls. Without the caches, a local call takes a fifth longer, and nearly twice
-/// as long while another thread makes calls (benchmark `local`).
+/// as long while another thread makes calls.
 pub(super) struct CallerThreads(Box<[CallerThread]>);
 
 /// The cache of one thread. Aligned to two cache lines, so that the writes of one thread do not slow down another.
