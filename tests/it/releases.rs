@@ -68,7 +68,7 @@ fn the_surface_of_a_release_never_changes() {
 
 #[test]
 fn a_statement_is_only_given_up_for_a_change_that_the_manual_lists() {
-    let manual = read("docs/earlier-upgrades.md");
+    let manual = read("EARLIER-UPGRADES.md");
     let (_, changes) = manual.split_once("\n## Source changes before 0.1.3").expect("the section exists");
     for release in Release::all() {
         // The first line is the header.
@@ -87,7 +87,9 @@ fn a_statement_is_only_given_up_for_a_change_that_the_manual_lists() {
 fn manuals_name_releases_by_their_numbers() {
     let pages = fs::read_dir(root().join("docs")).expect("the folder exists").flatten().map(|entry| entry.path());
     let pages = pages.filter(|path| path.extension().is_some_and(|extension| extension == "md"));
-    let others = ["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", "SECURITY.md", "sim/README.md"].map(PathBuf::from);
+    let others =
+        ["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", "SECURITY.md", "EARLIER-UPGRADES.md", "sim/README.md"]
+            .map(PathBuf::from);
     let releases = Release::all();
     let packages =
         ["membership", "ring", "forwarder", "node", "node/proto", "node/runtime", "node/values", "node/redis"];
