@@ -19,6 +19,19 @@ fn an_owner_that_the_leader_cannot_reach_asks_for_the_next_epoch() {
 }
 
 #[test]
+fn a_key_has_one_owner_beside_members_that_get_no_verdicts() {
+    let plans = [
+        ("older-release-makes-two-owners", 5028),
+        ("joiner-beside-a-cut-owner-with-timers", 7_321_533),
+        ("member-without-the-rule-makes-two-owners", 0),
+    ];
+    for (name, seed) in plans {
+        let plan = std::fs::read_to_string(format!("plans/mended/{name}.plan")).unwrap();
+        assert_eq!(Incident::run(&Script::parse(&plan).unwrap(), seed).verdict(), Verdict::Clean, "{name}");
+    }
+}
+
+#[test]
 fn no_request_fails_if_a_former_relay_leaves() {
     passes("mended/relay-leaves-after-a-cut", "expect failed<=0");
 }
