@@ -13,8 +13,8 @@ use swimring_proto::leases::Tolerance;
 #[cfg(feature = "runtime")]
 use swimring_redis::node::RedisSetup;
 use swimring_ring::{Hashing, Placement};
+use swimring_runtime::credentials::identity_source::IdentitySource;
 use swimring_runtime::host::{Advertise, HostSettings};
-use swimring_runtime::transport::identity_source::IdentitySource;
 use swimring_runtime::transport::tls::IdleTimeouts;
 use swimring_runtime::work::InvalidWork;
 use swimring_values::node::ValuesSetup;

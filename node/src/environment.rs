@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fmt::{self, Debug, Display, Formatter};
 
+use swimring_runtime::credentials::certs::contains_token;
 use swimring_runtime::options::given::{Given, InvalidValue};
 use swimring_runtime::options::meaning::Machine;
 use swimring_runtime::options::row::{Row, Scope};
@@ -13,7 +14,6 @@ use swimring_runtime::options::secrets;
 use swimring_runtime::options::table::{NodeOptions, ROWS};
 use swimring_runtime::options::variables::{OF_OTHER_COMMANDS, UnusedVariable, is_blank, of_nodes, unused_variables};
 use swimring_runtime::telemetry::event_log::warn_user;
-use swimring_runtime::transport::certs::contains_token;
 use swimring_values::store::options::store;
 
 pub(crate) use self::deferred::Deferred;

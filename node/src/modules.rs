@@ -9,7 +9,7 @@ pub mod arcs {
 /// Creates certificates: the CA of a cluster, its `Token`, and the identities of its nodes.
 pub mod certs {
     #[doc(inline)]
-    pub use swimring_runtime::transport::certs::{
+    pub use swimring_runtime::credentials::certs::{
         CertsError, Identity, IdentityError, InvalidToken, Token, describe, issue, make_authority, renew, validity_of,
     };
 }
@@ -31,9 +31,7 @@ pub mod streaming {
 /// `OperatingSystem` is the default. Tests can implement `System` to simulate a bad network or another time.
 pub mod system {
     #[doc(inline)]
-    pub use swimring_runtime::transport::system::{
-        OperatingSystem, Resolving, SaveDirectory, Socket, StateDirectory, System,
-    };
+    pub use swimring_runtime::os::system::{OperatingSystem, Resolving, SaveDirectory, Socket, StateDirectory, System};
 }
 
 /// Calls whose bodies are serde values.

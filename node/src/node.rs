@@ -17,8 +17,8 @@ use swimring_proto::report::{Question, Report};
 #[cfg(feature = "runtime")]
 use swimring_redis::node::Redis;
 use swimring_ring::KeyHash;
+use swimring_runtime::credentials::identity::IdentityError;
 use swimring_runtime::host::Host;
-use swimring_runtime::transport::identity::IdentityError;
 use swimring_values::node::Values;
 use tokio::sync::{broadcast, watch};
 

@@ -135,19 +135,19 @@ const MAY_USE_IT: [(&str, &str); 20] = [
     ("options/advertise.rs", "an option of a real process"),
     ("options/seed_file.rs", "an option of a real process"),
     ("options/text_file.rs", "an option of a real process"),
-    ("transport/system.rs", "`OperatingSystem`"),
-    ("transport/state_directory.rs", "`OperatingSystem`"),
-    ("transport/save_directory.rs", "`OperatingSystem`"),
-    ("transport/atomic_file.rs", "`OperatingSystem`"),
-    ("transport/cgroup.rs", "`OperatingSystem`"),
-    ("transport/identity.rs", "`OperatingSystem`"),
-    ("transport/identity_text.rs", "`OperatingSystem`"),
-    ("transport/ca_replacement.rs", "replaces a CA, outside a node"),
-    ("transport/certs.rs", "creates identities, outside a node"),
-    ("transport/socket_directory.rs", "for the admin endpoint and the commands, outside a node"),
+    ("os/system.rs", "`OperatingSystem`"),
+    ("os/state_directory.rs", "`OperatingSystem`"),
+    ("os/save_directory.rs", "`OperatingSystem`"),
+    ("os/atomic_file.rs", "`OperatingSystem`"),
+    ("os/cgroup.rs", "`OperatingSystem`"),
+    ("credentials/identity.rs", "`OperatingSystem`"),
+    ("credentials/identity_text.rs", "`OperatingSystem`"),
+    ("credentials/ca_replacement.rs", "replaces a CA, outside a node"),
+    ("credentials/certs.rs", "creates identities, outside a node"),
+    ("os/socket_directory.rs", "for the admin endpoint and the commands, outside a node"),
     ("transport/tls.rs", "checks an identity when the operating system reads it"),
-    ("transport/server_certificate.rs", "for the TCP listeners of clients, outside a node"),
-    ("transport/client_tls.rs", "for the TCP listeners of clients, outside a node"),
+    ("client_sockets/server_certificate.rs", "for the TCP listeners of clients, outside a node"),
+    ("client_sockets/client_tls.rs", "for the TCP listeners of clients, outside a node"),
     ("map/turn.rs", "only names the type of a time of day that `System` has read"),
     ("lua/meter.rs", "measures the CPU time of scripts"),
     ("owner/background.rs", "the threads of long scripts"),
@@ -184,7 +184,7 @@ fn a_node_gets_everything_from_outside_through_its_system() {
         }
     }
     assert!(checked > 40, "only {checked} files were found");
-    assert!(wrong.is_empty(), "use `System` (transport/system.rs), and `biased;` in `select!`:\n{}", wrong.join("\n"));
+    assert!(wrong.is_empty(), "use `System` (os/system.rs), and `biased;` in `select!`:\n{}", wrong.join("\n"));
 }
 
 /// The journal of an embedded node gets nothing from `tracing`.

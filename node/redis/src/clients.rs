@@ -6,10 +6,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
+use swimring_runtime::client_sockets::client_tcp;
+use swimring_runtime::client_sockets::client_tls::{Acceptor, HandshakeError, ServerCertificate};
 use swimring_runtime::telemetry;
 use swimring_runtime::telemetry::log_dedup::Once;
-use swimring_runtime::transport::client_tcp;
-use swimring_runtime::transport::client_tls::{Acceptor, HandshakeError, ServerCertificate};
 use swimring_values::store::pool;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Mutex, Semaphore};

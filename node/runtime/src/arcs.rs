@@ -18,8 +18,8 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use crate::lock::Lock;
+use crate::os::system::spawn_blocking;
 use crate::publisher::{Published, RingChange, listen};
-use crate::transport::system::spawn_blocking;
 
 /// A stream of the arcs that this node loses, wins, and expects to lose or win. The arcs that the node already owns
 /// come first, as won.

@@ -55,11 +55,11 @@ use crate::bodies::EndOnDrop;
 use crate::gossip::{Input, PublishedReason, ToDial};
 use crate::majority::MajorityState;
 use crate::member_state::MemberState;
+use crate::os::system::Clock;
 use crate::service::{self, HandlerError, HandlerResult, Services};
 use crate::telemetry::event_log::EventLog;
 use crate::telemetry::requests::Requests;
 use crate::telemetry::{metrics, trace};
-use crate::transport::system::Clock;
 
 mod body_buffer;
 mod connections;

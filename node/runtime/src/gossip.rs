@@ -41,6 +41,7 @@ use crate::lock::Lock;
 use crate::log_event;
 use crate::losses::Losses;
 use crate::majority::MajorityState;
+use crate::os::system::{Clock, Socket, System};
 use crate::publisher::{self, Behind, Publication, Published};
 use crate::spawning::spawn;
 use crate::state::State as StateDirectory;
@@ -52,7 +53,6 @@ use crate::transport::endpoint::{DialError, Established, Port, TransportKeys, cl
 use crate::transport::handshake_limiter::HandshakePermit;
 use crate::transport::quic_config::DATAGRAM_BYTES_MAX;
 use crate::transport::relay::Relay;
-use crate::transport::system::{Clock, Socket, System};
 use crate::transport::tls::Tls;
 use crate::voters_leases::{KeyLease, TaskLease};
 

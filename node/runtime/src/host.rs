@@ -38,10 +38,10 @@ use crate::gossip::{ControlRequest, Gossip, Input};
 use crate::keeper::Keeper;
 use crate::lock::Lock;
 use crate::losses::LostMember;
+use crate::os::system::Clock;
 use crate::publisher::{RingChange, listen};
 use crate::telemetry::event_log::EventLog;
 use crate::telemetry::journal::Journal;
-use crate::transport::system::Clock;
 use crate::work::Work;
 
 mod address;

@@ -15,6 +15,10 @@ pub mod bodies;
 #[expect(missing_docs, reason = "only the packages of Swimring use it")]
 #[cfg(unix)]
 pub mod calls;
+#[cfg(all(unix, feature = "clients"))]
+pub mod client_sockets;
+#[cfg(unix)]
+pub mod credentials;
 #[doc(hidden)]
 #[cfg(unix)]
 pub mod development;
@@ -44,6 +48,8 @@ pub mod member_state;
 pub mod options;
 #[cfg(unix)]
 mod ordered_mutex;
+#[cfg(unix)]
+pub mod os;
 #[doc(hidden)]
 #[cfg(unix)]
 pub mod preparation;

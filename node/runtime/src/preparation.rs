@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 use swimring_membership::{Name, NodeId};
 
 use crate::host::StartError;
+use crate::os::system::System;
 use crate::state;
-use crate::transport::system::System;
 
 /// The file with the mark.
 const MARK: &str = "prepared";
@@ -197,7 +197,7 @@ mod tests {
     use std::fs;
 
     use super::*;
-    use crate::transport::system::OperatingSystem;
+    use crate::os::system::OperatingSystem;
 
     const ID: NodeId = NodeId::from_u128(7);
 

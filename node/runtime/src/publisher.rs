@@ -18,8 +18,8 @@ use tokio::sync::{Notify, broadcast, mpsc, oneshot, watch};
 
 use super::keeper::KeeperSlot;
 use super::sabotage;
+use crate::os::system::Clock;
 use crate::spawning::spawn;
-use crate::transport::system::Clock;
 
 /// Most events that a slow listener may lag behind.
 const EVENTS_LAG_MAX: usize = 1_024;
@@ -276,7 +276,7 @@ mod tests {
     use swimring_ring::{KeyHash, Placement};
 
     use super::*;
-    use crate::transport::system::OperatingSystem;
+    use crate::os::system::OperatingSystem;
 
     fn cluster() -> Name {
         Name::new("test").expect("the name follows the rule")

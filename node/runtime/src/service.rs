@@ -23,9 +23,9 @@ pub use self::handler_error::HandlerError;
 pub(crate) use self::handler_error::HandlerResult;
 pub(crate) use self::starting::{Begun, Handle, Handles, Remaining, drop_catching, end, is_deep, ready, run};
 use crate::bodies::Duplex;
+use crate::os::system::Clock;
 use crate::telemetry::meter::Meter;
 use crate::telemetry::requests::Requests;
-use crate::transport::system::Clock;
 
 mod handler_error;
 mod starting;

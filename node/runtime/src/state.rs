@@ -19,9 +19,9 @@ use tokio::sync::oneshot;
 
 use self::writer::Writer;
 use crate::lock::Lock;
+use crate::os::system::{StateDirectory, System};
 use crate::telemetry::event_log::EventLog;
 use crate::telemetry::write_timer::WriteTimer;
-use crate::transport::system::{StateDirectory, System};
 
 mod checksum;
 mod writer;
@@ -303,9 +303,9 @@ mod tests {
     use std::path::PathBuf;
 
     use super::*;
-    use crate::transport::atomic_file::replace;
-    use crate::transport::certs::random;
-    use crate::transport::system::OperatingSystem;
+    use crate::credentials::certs::random;
+    use crate::os::atomic_file::replace;
+    use crate::os::system::OperatingSystem;
 
     fn directory(name: &str) -> PathBuf {
         let mut tag = [0; 8];

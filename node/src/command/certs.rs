@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 use clap::Subcommand;
 use swimring::Name;
 use swimring::certs::{self, CertsError, Token};
+use swimring_runtime::credentials::ca_replacement::{self, Step};
 use swimring_runtime::options::quoting::bare;
-use swimring_runtime::transport::ca_replacement::{self, Step};
 
 use super::value_parsers::{path, word};
 

@@ -13,8 +13,8 @@ use hyper::http::request::Builder;
 use hyper::{HeaderMap, Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use swimring::server::admin::AdminAddress;
+use swimring_runtime::os::socket_directory;
 use swimring_runtime::spawning::spawn;
-use swimring_runtime::transport::socket_directory;
 
 /// A response of the admin endpoint, with its whole body.
 pub(crate) struct FullResponse {

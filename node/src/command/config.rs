@@ -6,6 +6,7 @@ use std::process::ExitCode;
 
 use swimring::StoreLimits;
 use swimring::system::{OperatingSystem, System};
+use swimring_runtime::credentials::certs::contains_token;
 use swimring_runtime::options::given::{Given, Setting, Source};
 use swimring_runtime::options::meaning::Machine;
 use swimring_runtime::options::parsers::switch;
@@ -13,7 +14,6 @@ use swimring_runtime::options::row::{Form, Row};
 use swimring_runtime::options::table::ROWS;
 use swimring_runtime::options::text_file::read;
 use swimring_runtime::options::variables::nearest;
-use swimring_runtime::transport::certs::contains_token;
 use swimring_values::store::options::standalone_limits;
 use toml::de::{DeTable, DeValue};
 

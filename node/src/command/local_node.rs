@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use swimring::server::admin::AdminAddress;
 use swimring_membership::ordered::sort;
-use swimring_runtime::transport::socket_directory::{SocketDirectory, has_default_name};
+use swimring_runtime::os::socket_directory::{SocketDirectory, has_default_name};
 
 use self::development::Clusters;
 use super::{AdminArgs, Failure, WRONG_USAGE};

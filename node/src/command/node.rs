@@ -35,14 +35,14 @@ use swimring::server::readiness::Departure;
 use swimring::stopping::{Stop, StopPolicy};
 use swimring::system::{OperatingSystem, System};
 use swimring::{Builder, StartError, Swimring, metrics};
+use swimring_runtime::credentials::identity_source::IdentitySource;
 use swimring_runtime::host::HostSettings;
 use swimring_runtime::options::variables::UnusedVariable;
 use swimring_runtime::options::{advertise, alone};
+use swimring_runtime::os::file_limit;
 use swimring_runtime::spawning::spawn;
 use swimring_runtime::telemetry::event_log::EventLog;
 use swimring_runtime::telemetry::metrics::REDIS_SECONDS;
-use swimring_runtime::transport::file_limit;
-use swimring_runtime::transport::identity_source::IdentitySource;
 use swimring_values::store::options::standalone_store;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::sync::CancellationToken;
@@ -220,7 +220,7 @@ fn known_state_directory(host: &HostSettings) -> Option<PathBuf> {
 /// The admin socket may be in the state directory.
 fn make_state_directory(host: &HostSettings) -> anyhow::Result<()> {
     let Some(path) = known_state_directory(host) else { return Ok(()) };
-    let made = swimring_runtime::transport::state_directory::create(&path);
+    let made = swimring_runtime::os::state_directory::create(&path);
     made.with_context(|| {
         format!("cannot create the state directory {} (choose another one with --state)", path.display())
     })

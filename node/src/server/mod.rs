@@ -30,11 +30,11 @@ pub mod client_places {
 #[cfg(feature = "runtime")]
 #[doc(hidden)]
 pub mod client_tcp {
-    pub use swimring_runtime::transport::client_tcp::prepare;
+    pub use swimring_runtime::client_sockets::client_tcp::prepare;
 }
 #[cfg(feature = "runtime")]
 #[doc(inline)]
-pub use swimring_runtime::transport::client_tls::{Acceptor, CertificateError, HandshakeError, ServerCertificate};
+pub use swimring_runtime::client_sockets::client_tls::{Acceptor, CertificateError, HandshakeError, ServerCertificate};
 /// The built-in key-value service. The values of a key follow it from one owner to the next, and survive crashes in copies.
 pub mod kv {
     pub use swimring_values::kv::{

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use swimring_membership::Rng;
 use swimring_runtime::lock::Lock;
-use swimring_runtime::transport::system::{SaveDirectory, StateDirectory};
+use swimring_runtime::os::system::{SaveDirectory, StateDirectory};
 
 use super::bandwidth::transfer_time;
 use super::incident::history::Volume;

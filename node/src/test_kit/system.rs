@@ -8,10 +8,10 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use swimring_membership::{Instant, Name, Rng};
+use swimring_runtime::credentials::identity::{Identity, IdentityError};
+use swimring_runtime::credentials::simulated_identity::identity_of;
 use swimring_runtime::lock::Lock;
-use swimring_runtime::transport::identity::{Identity, IdentityError};
-use swimring_runtime::transport::simulated_identity::identity_of;
-use swimring_runtime::transport::system::{InterfaceAddress, Resolving, SaveDirectory, Socket, StateDirectory, System};
+use swimring_runtime::os::system::{InterfaceAddress, Resolving, SaveDirectory, Socket, StateDirectory, System};
 use tokio::runtime::Handle;
 
 use super::addresses::{OUTER_INTERFACE, VPN_INTERFACE, outer_address_of};

@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use swimring_membership::Rng;
+use swimring_runtime::credentials::simulated_identity::{cluster, name_of, token_of};
 use swimring_runtime::host::{Advertise, Place};
 use swimring_runtime::lock::Lock;
-use swimring_runtime::transport::simulated_identity::{cluster, name_of, token_of};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 

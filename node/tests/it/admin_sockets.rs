@@ -1,6 +1,6 @@
 //! Where the admin socket of a node is, however long its directories and names are.
 
-use swimring_runtime::transport::socket_directory::SocketDirectory;
+use swimring_runtime::os::socket_directory::SocketDirectory;
 
 use crate::harness::{Node, Testbed, run, text};
 use crate::tokens::{start, token_of};

@@ -397,7 +397,7 @@ fn a_token_can_be_replaced_twice_and_no_step_admits_a_retired_one() {
 fn no_step_of_a_replacement_begins_during_another() {
     let testbed = Testbed::new();
     let before = token_of(&testbed, "ca");
-    let _other = swimring_runtime::transport::ca_replacement::lock(&testbed.path.join("ca")).unwrap();
+    let _other = swimring_runtime::credentials::ca_replacement::lock(&testbed.path.join("ca")).unwrap();
     assert!(make_next_step(&testbed, &[]).contains("another `swimring certs replace`"));
     assert_eq!(token_of(&testbed, "ca"), before);
 }

@@ -20,9 +20,9 @@ use swimring_runtime::calls::retries::{Retries, is_refused_for_now};
 use swimring_runtime::calls::{CallOptions, Calls, Cork};
 use swimring_runtime::lock::Lock;
 use swimring_runtime::majority::MajorityState;
+use swimring_runtime::os::system::Clock;
 use swimring_runtime::service::{HandlerError, Request};
 use swimring_runtime::telemetry::event_log::EventLog;
-use swimring_runtime::transport::system::Clock;
 use tokio::sync::{Notify, oneshot};
 
 pub use self::contents::StoredData;

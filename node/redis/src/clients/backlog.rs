@@ -6,7 +6,7 @@ use std::io;
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, BytesMut};
-use swimring_runtime::transport::client_tcp::UNSENT_BYTES_MAX;
+use swimring_runtime::client_sockets::client_tcp::UNSENT_BYTES_MAX;
 use swimring_values::store::pool::Permit;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::{sleep, timeout};

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
 use futures_util::FutureExt;
-use swimring_runtime::transport::client_tcp;
-use swimring_runtime::transport::client_tls::TlsStream;
+use swimring_runtime::client_sockets::client_tcp;
+use swimring_runtime::client_sockets::client_tls::TlsStream;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, Interest};
 use tokio::net::TcpStream;
 use tokio::task::coop::unconstrained;

@@ -4,8 +4,8 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 use swimring_membership::codec::{self, Slice};
+use swimring_runtime::os::system::Clock;
 use swimring_runtime::service::ServiceError;
-use swimring_runtime::transport::system::Clock;
 use swimring_values::replica::stored::encoding::encode_long;
 use swimring_values::replica::stored::receipts::WriteId;
 

@@ -13,7 +13,7 @@ use tokio::sync::oneshot;
 use super::peer_link::PeerLink;
 use super::{Calls, Report};
 use crate::bodies::DuplexCall;
-use crate::transport::system::Clock;
+use crate::os::system::Clock;
 
 /// The links of a node. A link is made when it is first needed.
 pub(super) struct Links {

@@ -11,7 +11,7 @@ use tokio_util::sync::{CancellationToken, WaitForCancellationFuture};
 use tokio_util::task::TaskTracker;
 
 use super::Calls;
-use crate::transport::system::CLOSE_GRACE;
+use crate::os::system::CLOSE_GRACE;
 
 /// Runs a node's tasks, and ends them with the node.
 pub(super) struct Tasks {

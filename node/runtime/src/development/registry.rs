@@ -19,11 +19,11 @@ use rustix::io::Errno;
 use swimring_membership::Name;
 use swimring_membership::ordered::sort_by_key;
 
+use crate::credentials::token::Token;
 use crate::host::StartError;
-use crate::transport::atomic_file::replace;
-use crate::transport::socket_directory::{check_private, tolerate};
-use crate::transport::state_directory::{lock, state_homes};
-use crate::transport::token::Token;
+use crate::os::atomic_file::replace;
+use crate::os::socket_directory::{check_private, tolerate};
+use crate::os::state_directory::{lock, state_homes};
 
 /// The directory with all registries, in the user's directory for state.
 const ALL: &str = "dev";

@@ -15,8 +15,8 @@ use super::{Host, StartError};
 use crate::gossip::ControlRequest;
 use crate::log_event;
 use crate::options::advertise::resolve_host;
+use crate::os::system::System;
 use crate::transport::families::reaches;
-use crate::transport::system::System;
 
 mod place;
 mod route;
@@ -184,7 +184,7 @@ impl Follower {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::transport::system::OperatingSystem;
+    use crate::os::system::OperatingSystem;
 
     #[test]
     fn the_loopback_address_is_local_and_reaches_itself() {

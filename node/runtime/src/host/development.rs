@@ -10,11 +10,11 @@ use swimring_proto::affiliation::Lookup;
 use tokio::time::Instant;
 
 use super::{Advertise, Host, HostSettings, StartError};
+use crate::credentials::identity_source::IdentitySource;
 use crate::development::{ANY_PORT, Addresses, Arrival, Entry, Project, Registry, refusal, require_loopback};
 use crate::gossip::ControlRequest;
+use crate::os::system::Socket;
 use crate::telemetry::event_log::tell_user;
-use crate::transport::identity_source::IdentitySource;
-use crate::transport::system::Socket;
 
 /// How long a node waits for others that start at the same time, or for one with its name that is just ending.
 const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(5);

@@ -11,15 +11,15 @@ use quinn::Connection;
 use tokio::sync::{Mutex, oneshot};
 
 use super::Host;
+use crate::credentials::identity::{Identity, IdentityError, Validity};
+use crate::credentials::identity_source::{Credentials, IdentitySource};
+use crate::credentials::token::{Token, is_due};
 use crate::gossip::ControlRequest;
 use crate::lock::Lock;
 use crate::log_event;
+use crate::os::system::{Clock, spawn_blocking};
 use crate::telemetry::metrics;
-use crate::transport::identity::{Identity, IdentityError, Validity};
-use crate::transport::identity_source::{Credentials, IdentitySource};
-use crate::transport::system::{Clock, spawn_blocking};
 use crate::transport::tls::{Tls, format_days};
-use crate::transport::token::{Token, is_due};
 
 /// How often the source is read.
 const READ_EVERY: Duration = Duration::from_secs(60);

@@ -16,10 +16,10 @@ use tokio::task::JoinSet;
 
 use super::is_seed;
 use crate::log_event;
+use crate::os::system::System;
 use crate::telemetry::event_log::EventLog;
 use crate::telemetry::metrics;
 use crate::transport::families::reachable;
-use crate::transport::system::System;
 
 /// How long to wait for the next answer before the addresses found so far are used.
 const LOOKUP_PATIENCE: Duration = Duration::from_secs(1);

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use swimring_membership::{InvalidConfig, InvalidProfile, Name};
 use swimring_ring::{ARCS_LOG2_MAX, ARCS_LOG2_MIN};
 
-use crate::transport::identity::IdentityError;
+use crate::credentials::identity::IdentityError;
 use crate::transport::tls::TlsError;
 use crate::work::InvalidWork;
 

@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 
 use crate::host::{Advertise, HostSettings, Place};
-use crate::transport::system::{OperatingSystem, System};
+use crate::os::system::{OperatingSystem, System};
 
 /// `IFNAMSIZ` of Linux and the BSDs, without the final zero.
 const INTERFACE_NAME_BYTES_MAX: usize = 15;

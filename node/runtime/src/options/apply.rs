@@ -10,10 +10,10 @@ use swimring_proto::leases::Tolerance;
 use super::given::Given;
 use super::table::NodeOptions;
 use super::{advertise, seed_file};
+use crate::credentials::certs::InvalidToken;
+use crate::credentials::identity_source::IdentitySource;
 use crate::development::refusal;
 use crate::host::{Advertise, HostSettings, StartError, check_syncing};
-use crate::transport::certs::InvalidToken;
-use crate::transport::identity_source::IdentitySource;
 
 /// Stands for the address of a host name that is not resolved yet.
 const ADDRESS_OF_ANY_NAME: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);

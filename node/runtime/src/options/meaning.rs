@@ -9,7 +9,7 @@ use super::parsers::switch;
 use super::quoting::{bare, has_outer_quote, unquoted, without_comment};
 use super::row::Kind;
 use super::text_file;
-use crate::transport::certs::contains_token;
+use crate::credentials::certs::contains_token;
 
 /// What scripts and templates print for a value that is missing.
 const PLACEHOLDERS: [&str; 8] = ["[]", "{}", "none", "null", "nil", "undefined", "<nil>", "<no value>"];

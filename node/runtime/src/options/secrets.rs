@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use super::quoting::unquoted;
-use crate::transport::certs::contains_token;
+use crate::credentials::certs::contains_token;
 
 /// The text that replaces a secret.
 const HIDDEN: &str = "(not shown: it looks like a secret)";

@@ -9,11 +9,11 @@ use swimring_membership::ordered::OrderedSet;
 use super::meaning::is_placeholder;
 use super::parsers::seeds_in;
 use super::text_file;
+use crate::credentials::certs::contains_token;
 use crate::host::{Discover, is_seed};
 use crate::lock::Lock;
 use crate::log_event;
 use crate::telemetry::event_log::EventLog;
-use crate::transport::certs::contains_token;
 
 const DEFAULT_PORT: u16 = 7_946;
 /// Most bad lines that the log names.

@@ -13,10 +13,10 @@ use tokio::sync::oneshot;
 use super::{Stored, write};
 use crate::lock::Lock;
 use crate::log_event;
+use crate::os::system::{StateDirectory, System};
 use crate::telemetry::event_log::EventLog;
 use crate::telemetry::metrics;
 use crate::telemetry::write_timer::WriteTimer;
-use crate::transport::system::{StateDirectory, System};
 
 /// One for the new file, and one for its directory.
 const SYNCS_PER_WRITE: u32 = 2;

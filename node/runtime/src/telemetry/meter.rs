@@ -16,7 +16,7 @@ use super::metrics::{
 use super::requests::{Record, Requests};
 use crate::calls::Calls;
 use crate::lock::Lock;
-use crate::transport::system::Clock;
+use crate::os::system::Clock;
 
 /// To time each call would slow a local one down by a third.
 const TIMED_EVERY: Duration = Duration::from_millis(1);

@@ -11,9 +11,9 @@ use std::time::Duration;
 
 use swimring_membership::Instant;
 
-use super::system::Clock;
 use super::udp_filter::{CONNECTION_ID_BYTES, LONG_HEADER};
 use crate::lock::Lock;
+use crate::os::system::Clock;
 
 /// The first byte of a packet, and its connection id.
 pub(super) const QUOTED_BYTES: usize = 1 + CONNECTION_ID_BYTES;
@@ -164,7 +164,7 @@ fn fingerprint(address: SocketAddr, packet: &[u8]) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::transport::system::OperatingSystem;
+    use crate::os::system::OperatingSystem;
 
     fn clock() -> Clock {
         Clock::new(Arc::new(OperatingSystem))

@@ -13,6 +13,6 @@ pub fn provider() -> CryptoProvider {
 }
 
 /// Returns `None` if the key is malformed, or of a kind that the provider does not support.
-pub(super) fn signing_key(key: &PrivateKeyDer<'_>) -> Option<Arc<dyn SigningKey>> {
+pub(crate) fn signing_key(key: &PrivateKeyDer<'_>) -> Option<Arc<dyn SigningKey>> {
     provider().key_provider.load_private_key(key.clone_key()).ok()
 }

@@ -24,9 +24,9 @@ use super::keep_alive::{is_translated, keep_alive};
 use super::quic_config::CALLS_PACKET_BYTES_MAX;
 use super::relay::Relay;
 use super::socket_watch::SocketWatch;
-use super::system::{Clock, Socket, System};
 use super::tls::{Tls, certified};
 use crate::lock::Lock;
+use crate::os::system::{Clock, Socket, System};
 use crate::spawning::spawn;
 use crate::telemetry::log_dedup::Once;
 use crate::telemetry::metrics;
@@ -386,7 +386,7 @@ fn endpoint_config(class: Class, keys: TransportKeys, system: &Arc<dyn System>) 
 pub(crate) async fn close(endpoint: Option<Endpoint>) {
     if let Some(endpoint) = endpoint {
         endpoint.close(close_code(Goodbye::Leaving), b"leaving");
-        let _ = tokio::time::timeout(super::system::CLOSE_GRACE, endpoint.wait_idle()).await;
+        let _ = tokio::time::timeout(crate::os::system::CLOSE_GRACE, endpoint.wait_idle()).await;
     }
 }
 
@@ -534,11 +534,11 @@ mod tests {
     use quinn::ConnectionIdGenerator;
     use swimring_membership::Name;
 
-    use super::super::certs::{issue, make_authority};
-    use super::super::identity::Identity;
-    use super::super::system::OperatingSystem;
     use super::super::tls::IdleTimeouts;
     use super::*;
+    use crate::credentials::certs::{issue, make_authority};
+    use crate::credentials::identity::Identity;
+    use crate::os::system::OperatingSystem;
 
     fn identity() -> Identity {
         let site = std::env::temp_dir().join(format!("swimring-endpoint-{}", std::process::id()));

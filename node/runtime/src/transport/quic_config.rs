@@ -10,8 +10,8 @@ use swimring_proto::hello::Class;
 use super::congestion::{ACK_DELAY_MAX, ClampedCubicFactory, ConstantWindow, PACKETS_UNACKNOWLEDGED};
 use super::keep_alive::{GOSSIP_WINDOW, calls_interval};
 use super::stream_limits::{ConnectionLimits, DUPLEX_BYTES};
-use super::system::Clock;
 use super::tls::IdleTimeouts;
+use crate::os::system::Clock;
 
 /// The most bytes of datagrams that wait to be sent on a connection.
 pub(crate) const DATAGRAM_BYTES_MAX: usize = 64 << 10;

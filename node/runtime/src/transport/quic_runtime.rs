@@ -24,7 +24,7 @@ pub(crate) fn expect_further_writes() {
 }
 
 #[derive(Debug)]
-pub(super) struct QuicRuntime;
+pub(crate) struct QuicRuntime;
 
 impl Runtime for QuicRuntime {
     fn new_timer(&self, deadline: Instant) -> Pin<Box<dyn AsyncTimer>> {

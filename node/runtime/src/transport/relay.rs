@@ -16,8 +16,8 @@ use swimring_proto::detours::parts::{self, Reassembly};
 use swimring_proto::detours::searches::Signal;
 use swimring_proto::detours::{Detour, Detours};
 
-use super::system::Clock;
 use crate::lock::Lock;
+use crate::os::system::Clock;
 use crate::telemetry::metrics;
 
 /// Most packets that wait for quinn. It reads them before it reads the socket again.

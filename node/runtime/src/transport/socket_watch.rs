@@ -21,8 +21,8 @@ use tokio::time::Instant;
 use super::closed_ports::ClosedPorts;
 use super::endpoint::close_code;
 use super::relay::Relay;
-use super::system::System;
 use crate::lock::Lock;
+use crate::os::system::System;
 use crate::telemetry::metrics;
 use crate::transport::udp_filter::{Ids, UdpFilter};
 

@@ -24,9 +24,9 @@ use swimring_proto::hello::Class;
 
 use super::crypto;
 use super::endpoint::DISTRUSTED;
-use super::identity::{Identity, names};
 use super::quic_config::transport_config;
-use super::system::Clock;
+use crate::credentials::identity::{Identity, names};
+use crate::os::system::Clock;
 
 /// The TLS configuration of a node. All clones use the identity that was read last.
 #[derive(Clone)]
@@ -214,7 +214,7 @@ pub(crate) fn check_own(chain: &[CertificateDer<'static>], cas: &[CertificateDer
 }
 
 /// Like [`check_own`], at another time than that of the operating system.
-pub(super) fn check_own_at(
+pub(crate) fn check_own_at(
     chain: &[CertificateDer<'static>],
     cas: &[CertificateDer<'static>],
     now: UnixTime,

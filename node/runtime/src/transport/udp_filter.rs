@@ -23,7 +23,7 @@ use swimring_ring::{Hashing, KeyHasher};
 use super::closed_ports::{ClosedPorts, PortUnreachable};
 use super::relay::Relay;
 use super::socket_watch::{Failure, SocketHealth};
-use super::system::System;
+use crate::os::system::System;
 use crate::telemetry::metrics::{DATAGRAMS, DATAGRAMS_REFUSED, class_name};
 
 /// The only QUIC version that nodes speak.
@@ -282,8 +282,8 @@ impl AsyncUdpSocket for UdpFilter {
 
 #[cfg(test)]
 mod tests {
-    use super::super::system::OperatingSystem;
     use super::*;
+    use crate::os::system::OperatingSystem;
 
     #[test]
     fn a_datagram_is_classified_by_its_first_bytes() {

@@ -17,9 +17,9 @@ use crate::calls::CallOptions;
 use crate::gossip::ControlRequest;
 use crate::host::Host;
 use crate::lock::Lock;
+use crate::os::system::Clock;
 use crate::service::{Entry, Request, ServiceError, handler};
 use crate::telemetry::metrics::{JOB_ENDED, JOB_TROUBLE};
-use crate::transport::system::Clock;
 
 pub(crate) const SERVICE: &str = "swimring.job-records";
 /// How often a node begins a round without a cause. That spreads the last write of a crashed member, and the time of day.

@@ -7,7 +7,7 @@ use anyhow::Context;
 use swimring::server::admin::RingLines;
 use swimring::system::{OperatingSystem, System};
 use swimring::{Name, certs};
-use swimring_runtime::transport::socket_directory::{self, SocketDirectory};
+use swimring_runtime::os::socket_directory::{self, SocketDirectory};
 
 use super::load::Entry;
 use crate::command::child_node::{ChildNode, node_command, wait_for_agreement};

@@ -1,7 +1,7 @@
 //! How large the load is, and how many workers make it. Each has a connection to every node, so the limit of open files
 //! bounds their number.
 
-use swimring_runtime::transport::file_limit;
+use swimring_runtime::os::file_limit;
 
 use super::DemoArgs;
 use super::children::Cluster;

@@ -10,11 +10,11 @@ use swimring::Eviction;
 use swimring::certs::InvalidToken;
 use swimring::front::FrontSettings;
 use swimring::server::admin::AdminAddress;
+use swimring_runtime::credentials::identity_source::IdentitySource;
 use swimring_runtime::options::given::{Given, InvalidValue, Source};
 use swimring_runtime::options::meaning::Machine;
 use swimring_runtime::options::row::{Form, Row};
 use swimring_runtime::options::table::{NodeOptions, ROWS};
-use swimring_runtime::transport::identity_source::IdentitySource;
 use tracing_subscriber::filter::{LevelFilter, ParseError, Targets};
 
 use super::addresses::default_of;

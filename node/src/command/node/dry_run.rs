@@ -12,7 +12,7 @@ use rustix::fs::Access;
 use swimring::server::admin::AdminAddress;
 use swimring::system::{OperatingSystem, System};
 use swimring_runtime::options::table::NodeOptions;
-use swimring_runtime::transport::socket_directory;
+use swimring_runtime::os::socket_directory;
 
 use super::args::NodeArgs;
 use super::passed_listeners::Service;

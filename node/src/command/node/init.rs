@@ -6,9 +6,9 @@ use std::process::ExitCode;
 use clap::{Arg, Args};
 use serde_json::json;
 use swimring::system::OperatingSystem;
+use swimring_runtime::credentials::identity_source::IdentitySource;
 use swimring_runtime::host::HostSettings;
 use swimring_runtime::preparation::{Directory, Role};
-use swimring_runtime::transport::identity_source::IdentitySource;
 
 use super::args::{NodeArgs, NodeFlags, explain};
 use super::{image, start_failure};

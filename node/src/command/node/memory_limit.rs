@@ -6,7 +6,7 @@ use std::time::Duration;
 use swimring::Store;
 use swimring::system::{OperatingSystem, System};
 use swimring_runtime::options::table::NodeOptions;
-use swimring_runtime::transport::cgroup::read_memory_limit;
+use swimring_runtime::os::cgroup::read_memory_limit;
 use swimring_values::store::options::follow_memory_limit;
 
 const READ_EVERY: Duration = Duration::from_secs(2);

@@ -6,7 +6,7 @@ use std::io::{self, ErrorKind, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use swimring_runtime::transport::system::{OperatingSystem, SaveDirectory};
+use swimring_runtime::os::system::{OperatingSystem, SaveDirectory};
 use swimring_values::store::{SavedValues, suffix_of_saved_file};
 
 use crate::command::{Failure, WRONG_USAGE};

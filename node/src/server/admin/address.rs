@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::os::unix::fs::{FileTypeExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-use swimring_runtime::transport::socket_directory::{self, SocketDirectory};
+use swimring_runtime::os::socket_directory::{self, SocketDirectory};
 use tokio::net::{TcpListener, UnixListener};
 
 use crate::Swimring;

@@ -9,8 +9,8 @@ use axum::extract::Request;
 use axum::http::{Method, StatusCode, header};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
+use swimring_runtime::credentials::certs::random;
 use swimring_runtime::telemetry::metrics;
-use swimring_runtime::transport::certs::random;
 
 use crate::server::local_host;
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use rcgen::{CertificateParams, Issuer, KeyPair, SanType};
 use swimring::{Builder, Name, Preset, certs};
-use swimring_runtime::transport::file_limit;
+use swimring_runtime::os::file_limit;
 
 use super::process::swimring_at;
 use super::{Node, PROGRAM, run, swimring, text, wait_for_agreement};

@@ -6,7 +6,7 @@ use std::io;
 use std::sync::Arc;
 
 use swimring_membership::ordered::OrderedSet;
-use swimring_runtime::transport::system::{SaveDirectory, System};
+use swimring_runtime::os::system::{SaveDirectory, System};
 
 pub(super) use self::reading::Series;
 use crate::replica::saving::blocks::{Batch, FileName};

@@ -10,8 +10,8 @@ use swimring_proto::report::DataCounts;
 use swimring_proto::view::View;
 use swimring_ring::KeyHash;
 use swimring_runtime::keeper::{Keeper, Prefill};
+use swimring_runtime::os::system::{OperatingSystem, System};
 use swimring_runtime::service::Request;
-use swimring_runtime::transport::system::{OperatingSystem, System};
 
 use super::{Held, Replica, Store, content};
 use crate::node::Values;

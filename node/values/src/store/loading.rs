@@ -18,8 +18,8 @@ use swimring_ring::KeyHasher;
 use swimring_runtime::calls::CallOptions;
 use swimring_runtime::host::{CALL_TIMEOUT, Host, StartError};
 use swimring_runtime::log_event;
+use swimring_runtime::os::system::{Clock, System, spawn_blocking};
 use swimring_runtime::service::{Entry, Request, ServiceError, handler};
-use swimring_runtime::transport::system::{Clock, System, spawn_blocking};
 use tokio::runtime::Handle;
 
 use super::files::{Files, Series};

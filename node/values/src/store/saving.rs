@@ -11,8 +11,8 @@ use swimring_proto::report::SavingReport;
 use swimring_runtime::host::Host;
 use swimring_runtime::lock::Lock;
 use swimring_runtime::log_event;
+use swimring_runtime::os::system::{Clock, spawn_blocking};
 use swimring_runtime::telemetry::write_timer::WriteTimer;
-use swimring_runtime::transport::system::{Clock, spawn_blocking};
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 

@@ -15,8 +15,8 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream
 use tokio_util::sync::CancellationToken;
 
 use crate::bodies::{BodyReader, BodyWriter};
+use crate::os::system::Clock;
 use crate::transport::quic_runtime::expect_further_writes;
-use crate::transport::system::Clock;
 
 /// The sender has written everything.
 const FINISHED: u32 = 0;

@@ -9,9 +9,9 @@ use swimring_proto::guessed_address::is_link_local;
 use tokio::time::{Instant, sleep};
 
 use crate::host::StartError;
+use crate::os::system::{InterfaceAddress, System};
 use crate::telemetry::event_log::tell_user;
 use crate::transport::families::reaches;
-use crate::transport::system::{InterfaceAddress, System};
 
 /// How long a node that starts waits for the address: as long as for a route to its seeds.
 const AWAITED_FOR: Duration = Duration::from_secs(60);

@@ -7,9 +7,9 @@ use swimring_proto::guessed_address::is_link_local;
 
 use crate::host::StartError;
 use crate::host::seeds::Seeds;
+use crate::os::system::System;
 use crate::telemetry::event_log::tell_user;
 use crate::transport::families::{explain_seeds, reaches};
-use crate::transport::system::System;
 
 /// How long a node that starts waits for a seed with a route. DNS servers may remember for 30 s that a name did not exist.
 const ROUTE_TIMEOUT: Duration = Duration::from_secs(60);

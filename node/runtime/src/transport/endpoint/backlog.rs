@@ -10,7 +10,7 @@ use futures_util::FutureExt;
 use quinn::{Endpoint, Incoming};
 use swimring_membership::Instant;
 
-use crate::transport::system::Clock;
+use crate::os::system::Clock;
 
 /// An attempt that has waited for longer is dropped. If its dialler still waits, it repeats its first packet.
 const STALE_AFTER: Duration = Duration::from_secs(1);

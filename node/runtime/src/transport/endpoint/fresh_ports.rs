@@ -15,8 +15,8 @@ use tokio::time::{sleep, timeout};
 
 use super::{DialError, TransportKeys, endpoint_config};
 use crate::lock::Lock;
+use crate::os::system::System;
 use crate::transport::closed_ports::ClosedPorts;
-use crate::transport::system::System;
 use crate::transport::udp_filter::UdpFilter;
 
 /// How long the usual port may take before a fresh one is tried, and again after that one has succeeded.

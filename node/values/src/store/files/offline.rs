@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use swimring_membership::Instant;
-use swimring_runtime::transport::system::{SaveDirectory, System};
+use swimring_runtime::os::system::{SaveDirectory, System};
 
 use super::{Files, Series};
 use crate::replica::GROUPS_LOG2;

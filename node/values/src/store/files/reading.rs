@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use swimring_membership::Instant;
 use swimring_membership::ordered::sort;
-use swimring_runtime::transport::system::{SaveDirectory, System};
+use swimring_runtime::os::system::{SaveDirectory, System};
 
 use super::aside::set_of;
 use super::{DAMAGED, FILE_BYTES_MAX, File, Files};

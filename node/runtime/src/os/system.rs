@@ -15,15 +15,15 @@ use swimring_proto::hello::Class;
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 
-use super::certs::random;
 use super::cgroup;
-use super::identity::{Identity, IdentityError};
 pub use super::save_directory::SaveDirectory;
 use super::save_directory::{SavedFiles, list_files};
 pub use super::state_directory::StateDirectory;
 use super::state_directory::{Files, state_home};
-use super::token::Token;
-use super::udp_socket::UdpSocket;
+use crate::credentials::certs::random;
+use crate::credentials::identity::{Identity, IdentityError};
+use crate::credentials::token::Token;
+use crate::transport::udp_socket::UdpSocket;
 
 /// Creates the transport's socket, within the runtime that will drive it.
 type Open = Box<dyn FnOnce(&dyn Runtime, Class) -> io::Result<Arc<dyn AsyncUdpSocket>> + Send>;
@@ -266,7 +266,7 @@ impl System for OperatingSystem {
     }
 
     fn runtime(&self) -> Arc<dyn Runtime> {
-        Arc::new(super::quic_runtime::QuicRuntime)
+        Arc::new(crate::transport::quic_runtime::QuicRuntime)
     }
 
     fn now(&self) -> Instant {

@@ -12,10 +12,10 @@ use std::{fs, io};
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 
-use super::atomic_file::replace;
 use super::certs::{Ca, CertsError, NewCa, Token};
 use super::identity::{ca_fingerprint, is_key_of};
 use super::identity_text::{PemKind, read_certificates, read_keys, read_pem};
+use crate::os::atomic_file::replace;
 
 /// The step that was made.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]

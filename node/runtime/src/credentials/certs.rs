@@ -13,7 +13,6 @@ use swimring_membership::Name;
 use x509_parser::extensions::GeneralName;
 use x509_parser::time::ASN1Time;
 
-use super::atomic_file::replace;
 pub use super::identity::{Identity, IdentityError};
 use super::identity::{is_key_of, names, read_chain};
 use super::identity_text::{PemKind, read_certificates, read_keys, read_pem, read_secret};
@@ -21,6 +20,7 @@ pub use super::token::Token;
 pub use super::token_text::InvalidToken;
 #[doc(hidden)]
 pub use super::token_text::contains_token;
+use crate::os::atomic_file::replace;
 
 /// How long the certificate of a CA is valid.
 const CA_DAYS: i64 = 3_650;

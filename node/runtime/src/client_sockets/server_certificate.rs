@@ -15,9 +15,9 @@ use x509_parser::certificate::Validity;
 use x509_parser::parse_x509_certificate;
 use x509_parser::time::ASN1Time;
 
-use super::crypto::signing_key;
-use super::identity::hint;
-use super::identity_text::{PemKind, is_pem, parse_pem};
+use crate::credentials::identity::hint;
+use crate::credentials::identity_text::{PemKind, is_pem, parse_pem};
+use crate::transport::crypto::signing_key;
 
 /// How often the files are read. Contents are compared, because a swapped symbolic link may lead to a file with an older time.
 const READ_EVERY: Duration = Duration::from_secs(1);

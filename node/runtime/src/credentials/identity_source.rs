@@ -6,9 +6,9 @@ use std::path::PathBuf;
 use swimring_membership::{NAME_BYTES_MAX, Name};
 
 use super::identity::{Identity, IdentityError, content_error};
-use super::system::System;
 use super::token::{Token, refuse_token_as_path};
 use super::token_text::InvalidToken;
+use crate::os::system::System;
 
 /// How many digits of its hash stand for the end of a long host name.
 const HASH_DIGITS: usize = 8;

@@ -13,9 +13,9 @@ use time::OffsetDateTime;
 use super::certs::{Ca, CertsError, NewCa, cluster_of, node_params, write_new};
 use super::identity::{Identity, IdentityError, Validity, check_mode, content_error, is_key_of};
 use super::identity_text::{read_certificates, read_secret, read_start};
-use super::system::System;
-use super::tls::check_own_at;
 use super::token_text::{self, FILE_BYTES_MAX, InvalidToken, contains_token};
+use crate::os::system::System;
+use crate::transport::tls::check_own_at;
 
 const DAY_S: u64 = 86_400;
 /// How long a certificate is valid after a node has signed it.

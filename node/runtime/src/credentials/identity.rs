@@ -13,11 +13,11 @@ use swimring_membership::{Name, NodeId};
 use swimring_ring::{Hashing, Placement};
 use x509_parser::time::ASN1Time;
 
-use super::crypto::signing_key;
 use super::identity_text::{read_certificates, read_keys, read_secret};
-use super::tls::{check_own, check_own_at};
 use super::token::Token;
 use super::token_text::InvalidToken;
+use crate::transport::crypto::signing_key;
+use crate::transport::tls::{check_own, check_own_at};
 
 /// Why an identity directory or a token cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -189,7 +189,7 @@ pub(crate) fn content_error(path: &Path, problem: impl Into<String>) -> Identity
 }
 
 /// What helps against this error, as the end of a message.
-pub(super) fn hint(problem: &std::io::Error) -> &'static str {
+pub(crate) fn hint(problem: &std::io::Error) -> &'static str {
     match problem.kind() {
         ErrorKind::NotFound => "; `swimring certs issue` creates an identity directory",
         ErrorKind::NotADirectory => "; an identity is a directory, not a file",
