@@ -127,6 +127,8 @@ pub mod router;
 pub mod server;
 #[cfg(feature = "library")]
 pub mod services;
+#[doc(hidden)]
+pub mod status;
 #[cfg(feature = "library")]
 #[doc(hidden)]
 pub mod stopping;

@@ -48,8 +48,11 @@ pub mod detours {
     }
 }
 pub mod diagnosis {
-    pub use swimring_proto::compat::survey::{MemberSeen, Situation};
-    pub use swimring_proto::diagnosis::{Death, Difference, Problem, Severity, ViewGroup, duration, names};
+    pub use swimring_proto::survey::{Death, Difference, ViewGroup};
+    pub use swimring_proto::wording::{duration, names};
+
+    pub use crate::status::compat::{MemberSeen, Situation};
+    pub use crate::status::{Problem, Severity};
 }
 pub mod inbound_call {
     pub use swimring_proto::inbound_call::{Refused, begin, refusal, reply};
@@ -70,6 +73,7 @@ pub mod shutdown {
     pub use swimring_proto::shutdown::{POLL_EVERY as LOOK_EVERY, Shutdown, ShutdownStep, Unfinished};
 }
 pub mod survey {
-    pub use swimring_proto::compat::survey::{Answers, answer_of, ask_missing, conclude, second_round, unfold};
     pub use swimring_proto::survey::{Round, ask_all, ask_first, beliefs, question};
+
+    pub use crate::status::compat::{Answers, answer_of, ask_missing, conclude, second_round, unfold};
 }

@@ -53,8 +53,8 @@ fn the_library_builds_no_http_server_and_the_router_no_lua() {
 const FORBIDDEN: [&str; 9] =
     ["Instant::now", "SystemTime", "thread::", "env::var", "getrandom", "HashMap", "HashSet", "tokio::", "quinn::"];
 /// Where the decisions of a node are.
-const DECISIONS: [&str; 4] =
-    ["node/proto/src/", "node/values/src/replica", "node/redis/src/commands", "node/redis/src/rdb"];
+const DECISIONS: [&str; 5] =
+    ["node/proto/src/", "node/src/status", "node/values/src/replica", "node/redis/src/commands", "node/redis/src/rdb"];
 
 #[test]
 fn protocol_code_uses_no_clock_randomness_or_socket() {

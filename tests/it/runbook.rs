@@ -58,7 +58,7 @@ fn warning_events(code: &str) -> Vec<String> {
 }
 
 fn kinds() -> BTreeSet<String> {
-    let constants = read("node/proto/src/diagnosis/kinds.rs");
+    let constants = read("node/src/status/kinds.rs");
     let mut kinds: BTreeSet<String> = constants.split("= Kind(").skip(1).map(literal).collect();
     for code in sources(&root().join("node")) {
         if code.contains("Wording {") {

@@ -1,13 +1,15 @@
 //! The names and types of earlier releases, kept so that existing programs compile.
 
+use std::collections::BTreeMap;
 use std::panic::{RefUnwindSafe, UnwindSafe};
 
 use swimring_membership::{Instant, NodeId};
 
 use crate::link::Link;
+use crate::member_report::MemberReport;
 use crate::peers::{ConnId, DialId, Peers};
-
-pub mod survey;
+use crate::report::{Question, Report};
+use crate::view::View;
 
 // The released bounds. Because of a `BTreeMap`, the automatic ones would also require `T: RefUnwindSafe`.
 impl<T: UnwindSafe, B: UnwindSafe + RefUnwindSafe> UnwindSafe for Link<T, B> {}
@@ -55,5 +57,13 @@ impl Peers {
 
     pub fn is_anew(&self, dial: DialId) -> bool {
         self.replaces_connection(dial)
+    }
+}
+
+impl Report {
+    pub fn add(&mut self, view: &View, question: &Question, answers: BTreeMap<NodeId, Option<Self>>) {
+        let mut report = MemberReport::from(Some(std::mem::take(self)));
+        report.add(view, question, answers.into_iter().map(|(id, basics)| (id, basics.into())).collect());
+        *self = Option::from(report).expect("it has its basics");
     }
 }

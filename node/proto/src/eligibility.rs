@@ -9,7 +9,8 @@ pub(crate) use self::gate::Gate;
 pub(crate) use self::probation::{Cause, Probation};
 use self::reasons::Effect;
 pub use self::reasons::Reason;
-pub(crate) use self::reasons::{Diagnosis, Reasons, Wording};
+pub(crate) use self::reasons::Reasons;
+pub use self::reasons::{Diagnosis, Wording};
 
 pub(crate) mod crash_loop;
 mod gate;

@@ -24,8 +24,6 @@ pub mod control;
 #[doc(hidden)]
 pub mod detours;
 #[doc(hidden)]
-pub mod diagnosis;
-#[doc(hidden)]
 pub mod ejection;
 #[doc(hidden)]
 pub mod eligibility;
@@ -84,5 +82,7 @@ pub mod view;
 pub mod waits;
 #[doc(hidden)]
 pub mod winding_down;
+#[doc(hidden)]
+pub mod wording;
 #[doc(hidden)]
 pub mod work;

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Instance, Instant, NodeId, Rng};
 
-pub(crate) use self::founding::EXPECTED_FOR_SEEDS;
+pub use self::founding::EXPECTED_FOR_SEEDS;
 pub(crate) use self::message::Message;
 use self::message::{Addendum, Kind, Status};
 use self::pace::Pace;

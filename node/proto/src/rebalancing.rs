@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::estimator::{Estimator, Outstanding};
 pub use self::patience::Patience;
-use crate::diagnosis::duration;
+use crate::wording::duration;
 
 mod estimator;
 mod patience;

@@ -11,11 +11,16 @@ use swimring_forwarder::{Outcome, Why};
 use swimring_membership::ordered::{sort, sort_by, sort_by_key};
 use swimring_membership::{NodeId, Peer, State};
 
+pub use self::member::SurveyedMember;
+use self::member::infer_release;
+pub use self::result::{DEATH_IS_NEWS_S, Death, Difference, Survey, ViewGroup};
 use crate::capacity::Seat;
-use crate::diagnosis::{Death, Difference, Survey, SurveyedMember, ViewGroup, infer_release};
 use crate::member_report::MemberReport;
 use crate::report::{Finding, Question, Report, Unreachable};
 use crate::view::View;
+
+mod member;
+mod result;
 
 /// How long a member may take to answer, in the unit of [`timeout_for`]. With the `lan` preset, two rounds take less than
 /// two seconds, and with `wan` less than six.

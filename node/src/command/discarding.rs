@@ -6,8 +6,8 @@ use std::process::ExitCode;
 use clap::Args;
 use hyper::Method;
 use swimring::server::overview::{MemberStatus, Status};
-use swimring_proto::diagnosis::names;
 use swimring_proto::report::DataCounts;
+use swimring_proto::wording::names;
 
 use super::admin::{self, Request};
 use super::consent::Consent;

@@ -6,8 +6,8 @@ use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use hyper::Method;
 use serde::{Deserialize, Serialize};
-use swimring_proto::diagnosis::duration;
 use swimring_proto::jobs::{FinishedRun, JobReport};
+use swimring_proto::wording::duration;
 use swimring_runtime::host::timestamp;
 
 use super::cluster::table::Column::{self, Left};

@@ -17,9 +17,9 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
 use serde::{Deserialize, Serialize};
-use swimring_proto::diagnosis::{Problem, Survey, ViewGroup};
 use swimring_proto::member_report::MemberReport;
 use swimring_proto::rebalancing::Rebalancing;
+use swimring_proto::survey::{Survey, ViewGroup};
 use swimring_ring::Arc as RingArc;
 use swimring_runtime::host::timestamp;
 use swimring_runtime::losses::LostMember;
@@ -38,6 +38,7 @@ pub use self::plan::{PlannedHolder, Preview};
 pub use self::sentences::DescribedEvent;
 use super::admin::{MemberLine, RingLines, member_lines, ring_lines};
 use crate::Swimring;
+use crate::status::{Assessment, Problem};
 
 /// How long an overview is cached, however many clients ask.
 const CACHED_FOR: Duration = Duration::from_secs(1);
@@ -136,10 +137,12 @@ impl Overviews {
 
     fn overview_of(&self, survey: Survey) -> Status {
         let node = &self.node;
-        let problems = survey.problems();
-        let summary = survey.summary(&problems);
-        let restart_blockers = survey.restart_blockers();
-        let rebalancing = survey.rebalancing();
+        let assessment = Assessment::from(survey);
+        let problems = assessment.problems();
+        let summary = assessment.summary(&problems);
+        let restart_blockers = assessment.restart_blockers();
+        let rebalancing = assessment.rebalancing();
+        let survey = assessment.into_survey();
         let view = format!("{:032x}", node.view().digest());
         let views = survey.views;
         let mut reports: BTreeMap<String, _> =

@@ -11,8 +11,6 @@ use std::time::Duration;
 
 use futures_util::task::AtomicWaker;
 use swimring_membership::{Name, Rng};
-use swimring_proto::compat::survey::Situation;
-use swimring_proto::diagnosis::Problem;
 use swimring_runtime::lock::Lock;
 use tokio::runtime::Runtime;
 
@@ -20,6 +18,8 @@ use super::host::Clock;
 use super::network::Network;
 use super::panics::{Fatal, PanicWatch};
 use super::system::SimulatedSystem;
+use crate::status::compat::Situation;
+use crate::status::{Assessment, Problem};
 use crate::{Builder, StartError, Swimring};
 
 pub mod values;
@@ -142,17 +142,17 @@ pub async fn survey(node: &Swimring, expected: usize) -> Situation {
 
 /// Like [`survey`], and the first line of `swimring status`, which knows more than a `Situation` holds.
 pub async fn survey_with_summary(node: &Swimring, expected: usize) -> (Situation, String) {
-    let survey = node.host.survey(expected).await;
-    let summary = survey.summary(&survey.problems());
-    (survey.into(), summary)
+    let assessment = Assessment::from(node.host.survey(expected).await);
+    let summary = assessment.summary(&assessment.problems());
+    (assessment.into_survey().into(), summary)
 }
 
 /// Why `swimring check` would fail.
 pub async fn restart_blockers(node: &Swimring, expected: usize) -> Vec<String> {
-    node.host.survey(expected).await.restart_blockers()
+    Assessment::from(node.host.survey(expected).await).restart_blockers()
 }
 
 /// The problems that `swimring status` lists.
 pub async fn problems(node: &Swimring) -> Vec<Problem> {
-    node.host.survey(1).await.problems()
+    Assessment::from(node.host.survey(1).await).problems()
 }

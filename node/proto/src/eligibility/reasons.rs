@@ -15,7 +15,8 @@ pub(super) enum Effect {
 
 /// How `swimring status` reports a member with a reason.
 #[derive(Copy, Clone, Debug)]
-pub(crate) enum Diagnosis {
+#[expect(clippy::exhaustive_enums, reason = "only the packages of Swimring use it")]
+pub enum Diagnosis {
     /// Another rule knows more about it, or it is over within a moment.
     Elsewhere,
     /// It is a part of each start, and a problem only if it lasts.
@@ -24,11 +25,12 @@ pub(crate) enum Diagnosis {
 }
 
 #[derive(Copy, Clone, Debug)]
-pub(crate) struct Wording {
-    pub(crate) kind: &'static str,
+#[expect(clippy::exhaustive_structs, reason = "only the packages of Swimring use it")]
+pub struct Wording {
+    pub kind: &'static str,
     /// Follows the member's name.
-    pub(crate) predicate: &'static str,
-    pub(crate) advice: &'static str,
+    pub predicate: &'static str,
+    pub advice: &'static str,
 }
 
 struct Row {
@@ -350,7 +352,7 @@ impl Reason {
         self.row().effect
     }
 
-    pub(crate) fn diagnosis(self) -> Diagnosis {
+    pub fn diagnosis(self) -> Diagnosis {
         self.row().diagnosis
     }
 }

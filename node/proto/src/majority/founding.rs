@@ -10,7 +10,7 @@ use super::{Electorate, LEASE, LastAnswer, Majority};
 use crate::epochs::{EPOCHS_SKIPPED, List, Lists, Readiness};
 
 /// With a lower `--expect`, silent seeds only delay a founding.
-pub(crate) const EXPECTED_FOR_SEEDS: usize = 3;
+pub const EXPECTED_FOR_SEEDS: usize = 3;
 
 /// The number of a founding counts the seconds until this time of day, in 2514. So the older of two outranks the other.
 const LAST_SECOND: u64 = 1 << 34;

@@ -6,12 +6,11 @@ use std::time::Duration;
 use futures_util::future::{BoxFuture, join_all};
 use swimring_membership::NodeId;
 use swimring_membership::ordered::{OrderedMap, sort_by, sort_by_key};
-use swimring_proto::diagnosis::{Death, Survey};
 use swimring_proto::losses::Lost;
 use swimring_proto::member_report::{EntryParts, MemberReport};
 use swimring_proto::rebalancing::Rebalancing;
 use swimring_proto::report::{Entry, KeyReport, Question, Report, SERVICE};
-use swimring_proto::survey::{self, Answers, Round};
+use swimring_proto::survey::{self, Answers, Death, Round, Survey};
 
 use super::report::ENTRIES_MAX;
 use super::{CallRequest, Host, report_json};

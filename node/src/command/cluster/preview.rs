@@ -2,7 +2,7 @@
 
 use clap::Args;
 use swimring::server::overview::{PlannedHolder, Preview};
-use swimring_proto::diagnosis::names;
+use swimring_proto::wording::names;
 use swimring_runtime::options::numbers::readable;
 
 use super::{encoded, plain};

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use swimring::status::shard_ranges;
 use swimring_membership::ordered::sort_by_key;
-use swimring_proto::diagnosis::shard_ranges;
 use swimring_proto::member_report::{MemberReport, TakeoverReport, WorkReport};
 
 use super::MEMBERS_MAX;

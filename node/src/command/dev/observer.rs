@@ -7,8 +7,8 @@ use std::time::Duration;
 use serde::de::DeserializeOwned;
 use swimring::server::admin::{MemberLine, Members};
 use swimring::server::overview::Status;
+use swimring::status::Severity;
 use swimring_membership::ordered::{OrderedMap, sort_by_key};
-use swimring_proto::diagnosis::Severity;
 use tokio::sync::watch;
 
 use crate::command::child_node::AdminClient;

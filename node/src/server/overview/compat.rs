@@ -1,11 +1,12 @@
 //! The part of the answer to `/cluster` that releases have frozen. Programs read the JSON into these types.
 
 use serde::{Deserialize, Serialize};
-use swimring_proto::diagnosis::{Problem, ViewGroup};
 use swimring_proto::report::Report;
+use swimring_proto::survey::ViewGroup;
 use swimring_runtime::losses::LostMember;
 
 use crate::server::admin::MemberLine;
+use crate::status::Problem;
 
 /// The answer to `/cluster`.
 #[derive(Clone, Debug, Serialize, Deserialize)]

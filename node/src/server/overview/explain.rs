@@ -6,8 +6,8 @@ use axum::Json;
 use axum::extract::{RawQuery, State};
 use axum::response::{IntoResponse, Response};
 use serde::{Deserialize, Serialize};
-use swimring_proto::diagnosis::names;
 use swimring_proto::report::KeyReport;
+use swimring_proto::wording::names;
 
 use super::Overviews;
 use crate::server::{admin, http};

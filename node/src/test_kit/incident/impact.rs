@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 use swimring_membership::ordered::{OrderedMap, sort_by_key};
-use swimring_proto::diagnosis::names;
+use swimring_proto::wording::names;
 
 use super::history::{History, NEVER, Nodes, Operation, Period, Run, Task};
 use super::script::{Limit, Measure};

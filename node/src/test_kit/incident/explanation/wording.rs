@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use swimring_proto::diagnosis::names;
 use swimring_proto::eligibility::Reason;
+use swimring_proto::wording::names;
 
 use crate::test_kit::incident::history::{History, Nodes, Period};
 

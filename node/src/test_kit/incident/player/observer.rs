@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Member, NodeId, Phase, State};
-use swimring_proto::diagnosis::Severity;
 use swimring_proto::eligibility::Reason;
 use swimring_redis::commands::tag;
 use swimring_ring::{KeyHash, Ring};
@@ -14,6 +13,7 @@ use tokio::time::{sleep, timeout};
 
 use super::actions::COMMAND_TIMEOUT;
 use super::{POLL_EVERY, Stage, files};
+use crate::status::{Assessment, Severity};
 use crate::test_kit::incident::history::{
     Key, Links, NEVER, NodeState, Process, SAMPLED_HASHES, SetAside, Snapshot, Status,
 };
@@ -207,8 +207,9 @@ impl Stage {
         let began = self.now();
         let asking = self.sim.spawn_on(number, async move { node.host.survey(expected).await });
         let Ok(Ok(survey)) = timeout(COMMAND_TIMEOUT, asking).await else { return false };
-        let problems = survey.problems();
-        let summary = survey.summary(&problems);
+        let assessment = Assessment::from(survey);
+        let problems = assessment.problems();
+        let summary = assessment.summary(&problems);
         let problems = problems
             .into_iter()
             .filter(|problem| problem.severity < Severity::Note)
