@@ -8,10 +8,11 @@ use std::marker::PhantomData;
 use std::time::Duration;
 
 use swimring_forwarder::wire::SERVICE_BYTES_MAX;
-use swimring_proto::work::keys::{TaskLimits, service_of};
-use swimring_proto::work::mailbox::Capacity;
+use swimring_proto::view::service_of_actors;
 use swimring_runtime::typed::format::Format;
-use swimring_runtime::work::{InvalidWork, WorkSettings};
+use swimring_work::handover::keys::TaskLimits;
+use swimring_work::handover::mailbox::Capacity;
+use swimring_work::{InvalidWork, WorkSettings};
 
 pub use self::activation::{Activation, Reply};
 pub use self::client::ActorClient;
@@ -161,7 +162,7 @@ impl Declaration {
         };
         settings.check([].iter())?;
         let needs = |what: String| Err(InvalidWork::Live(self.name.into(), what));
-        if service_of(self.name).len() > SERVICE_BYTES_MAX {
+        if service_of_actors(self.name).len() > SERVICE_BYTES_MAX {
             return needs("a name of at most 59 bytes".into());
         }
         let is_closed = mailbox == Capacity::Commands(0);

@@ -16,8 +16,8 @@ use swimring_ring::{Hashing, Placement};
 use swimring_runtime::credentials::identity_source::IdentitySource;
 use swimring_runtime::host::{Advertise, HostSettings};
 use swimring_runtime::transport::tls::IdleTimeouts;
-use swimring_runtime::work::InvalidWork;
 use swimring_values::node::ValuesSetup;
+use swimring_work::InvalidWork;
 use tokio_util::sync::CancellationToken;
 
 use crate::certs::Token;
@@ -160,12 +160,14 @@ impl Builder {
         self.values.prepare(&mut prepared).await?;
         #[cfg(feature = "runtime")]
         let redis = RedisSetup::prepare(&mut prepared, self.values.store.as_ref());
-        let node = prepared.start(|host| {
+        let (node_work, tasks) = swimring_work::prepare(&mut prepared);
+        let node = prepared.start(tasks, |host| {
             let values = self.values.start(host.clone());
             Swimring {
                 #[cfg(feature = "runtime")]
                 redis: redis.start(values.clone()),
                 host,
+                work: node_work,
                 values,
             }
         })?;
@@ -176,7 +178,7 @@ impl Builder {
             start(node.clone());
         }
         for RegisteredWork { settings, runner_at } in work {
-            node.host.work().offer(settings, runner_at(node.clone()), CancellationToken::new()).await?;
+            node.work.offer(settings, runner_at(node.clone()), CancellationToken::new()).await?;
         }
         Ok(node)
     }

@@ -37,6 +37,7 @@ use crate::{
 #[derive(Clone)]
 pub struct Swimring {
     pub(crate) host: Host,
+    pub(crate) work: Arc<swimring_work::Work>,
     pub(crate) values: Values,
     #[cfg(feature = "runtime")]
     pub(crate) redis: Redis,
@@ -101,7 +102,7 @@ impl Swimring {
     /// Stops this node's [work](Builder::shards) and [jobs](Builder::scheduled_job) permanently, and waits until their tasks have ended. Other
     /// members take them over. [`leave`](Self::leave) does this too; call it before that if a job may take longer than the grace period.
     pub async fn stop_work(&self) {
-        self.host.work().finish().await;
+        self.work.finish().await;
     }
 
     /// Gives up this node's keys, and returns once the present members know that, so that none sends it further requests.

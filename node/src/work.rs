@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use swimring_runtime::failures;
 #[doc(inline)]
-pub use swimring_runtime::work::InvalidWork;
-use swimring_runtime::work::{Assignment, Runner, WorkSettings};
+pub use swimring_work::InvalidWork;
+use swimring_work::{Assignment, Runner, WorkSettings};
 use tokio_util::sync::CancellationToken;
 
 pub use self::jobs::Tick;

@@ -40,6 +40,17 @@ fn protocol_crates_do_not_depend_on_tokio_or_quinn() {
 }
 
 #[test]
+fn the_core_needs_no_add_on_and_values_need_no_work() {
+    let manifests = manifests();
+    for package in ["membership", "ring", "forwarder", "proto", "runtime", "values"] {
+        let declared = declared_dependencies(&manifests, &format!("swimring-{package}"));
+        for add_on in ["swimring-work", "swimring-values", "swimring-redis", "swimring"] {
+            assert!(!declared.contains(add_on), "{package} depends on {add_on}");
+        }
+    }
+}
+
+#[test]
 fn the_library_builds_no_http_server_and_the_router_no_lua() {
     let library = dependencies("swimring", &["--no-default-features", "--features", "library"]);
     assert!(!library.contains("axum") && !library.contains("hyper") && !library.contains("mlua"));
@@ -53,8 +64,14 @@ fn the_library_builds_no_http_server_and_the_router_no_lua() {
 const FORBIDDEN: [&str; 9] =
     ["Instant::now", "SystemTime", "thread::", "env::var", "getrandom", "HashMap", "HashSet", "tokio::", "quinn::"];
 /// Where the decisions of a node are.
-const DECISIONS: [&str; 5] =
-    ["node/proto/src/", "node/src/status", "node/values/src/replica", "node/redis/src/commands", "node/redis/src/rdb"];
+const DECISIONS: [&str; 6] = [
+    "node/proto/src/",
+    "node/src/status",
+    "node/work/src/handover",
+    "node/values/src/replica",
+    "node/redis/src/commands",
+    "node/redis/src/rdb",
+];
 
 #[test]
 fn protocol_code_uses_no_clock_randomness_or_socket() {
@@ -102,8 +119,16 @@ fn no_import_runs_upwards_between_the_parts_of_the_replica() {
 #[test]
 fn the_front_door_uses_only_what_the_library_exports() {
     let folders = ["node/src/front", "node/src/proxying"].map(|folder| root().join(folder));
-    let private =
-        ["swimring_proto", "swimring_runtime", "swimring_values", "swimring_redis", "node.host", "node.values"];
+    let private = [
+        "swimring_proto",
+        "swimring_runtime",
+        "swimring_work",
+        "swimring_values",
+        "swimring_redis",
+        "node.host",
+        "node.work",
+        "node.values",
+    ];
     let files: Vec<PathBuf> =
         sources().into_iter().filter(|path| folders.iter().any(|folder| path.starts_with(folder))).collect();
     assert!(!files.is_empty());
@@ -155,7 +180,7 @@ const MAY_USE_IT: [(&str, &str); 20] = [
 
 #[test]
 fn a_node_gets_everything_from_outside_through_its_system() {
-    let packages = ["runtime", "values", "redis"].map(|package| root().join("node").join(package).join("src"));
+    let packages = ["runtime", "work", "values", "redis"].map(|package| root().join("node").join(package).join("src"));
     let mut checked = 0;
     let mut wrong = Vec::new();
     for path in sources() {
@@ -190,7 +215,7 @@ fn a_node_gets_everything_from_outside_through_its_system() {
 /// The journal of an embedded node gets nothing from `tracing`.
 #[test]
 fn a_node_logs_its_events_with_log_event() {
-    let folders = ["runtime/src", "values/src", "src/work"].map(|folder| root().join("node").join(folder));
+    let folders = ["runtime/src", "work/src", "values/src", "src/work"].map(|folder| root().join("node").join(folder));
     for path in sources().iter().filter(|path| folders.iter().any(|folder| path.starts_with(folder))) {
         let text = std::fs::read_to_string(path).expect("sources can be read");
         let code: String = text.split_whitespace().collect();
@@ -218,6 +243,7 @@ fn crates_depend_only_on_lower_crates() {
         "swimring-forwarder",
         "swimring-proto",
         "swimring-runtime",
+        "swimring-work",
         "swimring-values",
         "swimring-redis",
         "swimring",

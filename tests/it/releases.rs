@@ -91,8 +91,17 @@ fn manuals_name_releases_by_their_numbers() {
         ["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", "SECURITY.md", "EARLIER-UPGRADES.md", "sim/README.md"]
             .map(PathBuf::from);
     let releases = Release::all();
-    let packages =
-        ["membership", "ring", "forwarder", "node", "node/proto", "node/runtime", "node/values", "node/redis"];
+    let packages = [
+        "membership",
+        "ring",
+        "forwarder",
+        "node",
+        "node/proto",
+        "node/runtime",
+        "node/work",
+        "node/values",
+        "node/redis",
+    ];
     let designs = packages.map(|package| Path::new(package).join("DESIGN.md"));
     for page in pages.chain(others).chain(designs) {
         let text = read(&page);

@@ -25,8 +25,8 @@ use crate::leases::InheritedLease;
 use crate::majority::{self, Majority};
 use crate::peers::{Command, ConnId, DialId, Goodbye, Peers, PeersConfig, PeersEvent, Route, Target};
 use crate::reach::{Reach, ReachEvent, ReachMessage};
+use crate::rivals::Rivals;
 use crate::support::{self, Support};
-use crate::work::Rivals;
 
 mod affiliating;
 mod detectors;

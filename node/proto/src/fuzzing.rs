@@ -8,7 +8,7 @@ use swimring_membership::codec;
 use crate::hello::{Hello, HelloReply};
 use crate::load::ProxiedCounts;
 use crate::reach::ReachMessage;
-use crate::{detours, majority, member_state, support, work};
+use crate::{detours, majority, member_state, support};
 
 /// If `input` is a `T`, encodes that into `buffer`, and panics unless it is decoded as the same value again.
 pub fn assert_round_trip<'a, T>(input: &'a [u8], buffer: &'a mut Vec<u8>)
@@ -44,10 +44,6 @@ pub fn check_decoders(input: &[u8]) {
     assert_round_trip::<crate::eligibility::removals::Testimony>(input, buffer);
     assert_round_trip::<crate::affiliation::Affiliated>(input, buffer);
     assert_round_trip::<crate::hello::Appendix>(input, buffer);
-    assert_round_trip::<work::Question>(input, buffer);
-    assert_round_trip::<work::Answer>(input, buffer);
-    assert_round_trip::<work::keys::Question>(input, buffer);
-    assert_round_trip::<Option<work::keys::Answer>>(input, buffer);
     assert_round_trip::<member_state::Subscription>(input, buffer);
     assert_round_trip::<member_state::Batch>(input, buffer);
     assert_round_trip::<ProxiedCounts>(input, buffer);

@@ -16,7 +16,7 @@ pub const KEYS: Duration = Duration::from_millis(700);
 pub const TASKS: Duration = Duration::from_secs(2);
 
 /// How long news may take to reach the members that answer a node's polls.
-pub(crate) const SPREADS_WITHIN: Duration = Duration::from_millis(300);
+pub const SPREADS_WITHIN: Duration = Duration::from_millis(300);
 
 /// A span on one clock in which this one has passed on any other. The speeds of clocks may differ by a tenth.
 pub const fn outlasting(span: Duration) -> Duration {

@@ -31,6 +31,8 @@ mod envelope;
 #[doc(hidden)]
 pub mod epochs;
 #[doc(hidden)]
+pub mod fences;
+#[doc(hidden)]
 pub mod footprint;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
@@ -67,6 +69,8 @@ pub mod requests;
 #[doc(hidden)]
 pub mod response_times;
 #[doc(hidden)]
+pub mod rivals;
+#[doc(hidden)]
 pub mod shutdown;
 #[doc(hidden)]
 pub mod support;
@@ -84,5 +88,3 @@ pub mod waits;
 pub mod winding_down;
 #[doc(hidden)]
 pub mod wording;
-#[doc(hidden)]
-pub mod work;

@@ -2,7 +2,7 @@
 //!
 //! A *poll* names the members that may get a lease. Each node that answers *promises* it to them, and reports its other
 //! promises. So a quorum's answers are both a renewal and a *verdict*: no member that they leave out has a lease.
-//! `TAKEOVER.md` has the argument.
+//! `node/work/TAKEOVER.md` has the argument.
 
 use std::collections::VecDeque;
 use std::time::Duration;

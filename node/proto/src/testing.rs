@@ -1,4 +1,4 @@
-//! What the tests of several modules share.
+//! What long tests need.
 
 use std::ops::Range;
 

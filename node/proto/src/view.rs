@@ -15,11 +15,11 @@ use swimring_ring::{KeyHash, Placement, Ring, RingMember};
 pub use self::rings::{Owners, Rings, ring_member};
 use self::roles::Roles;
 #[doc(hidden)]
-pub use self::roles::{RESERVED_PREFIX, listed_id};
+pub use self::roles::{RESERVED_PREFIX, listed_id, service_of_actors};
 #[doc(hidden)]
 pub use self::routes::Routes;
 use crate::epochs::Agreement;
-use crate::work::Rivalry;
+use crate::rivals::Rivalry;
 
 mod rings;
 mod roles;
@@ -121,7 +121,8 @@ impl View {
     }
 
     /// The longest liveness lease of a member that has peers, by this node's preset or by a slower one.
-    pub(crate) fn longest_liveness_lease(&self) -> Duration {
+    #[doc(hidden)]
+    pub fn longest_liveness_lease(&self) -> Duration {
         let published = self.members().map(|member| member.record.commitments().base_lease);
         let slowest = published.max().filter(|slowest| *slowest > self.base_lease);
         slowest.map_or(self.stall_limit, |slowest| slowest.among(self.members().count()))
@@ -187,11 +188,15 @@ impl View {
         self
     }
 
-    pub(crate) fn with_agreement(self, agreement: Option<Arc<Agreement>>) -> Self {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_agreement(self, agreement: Option<Arc<Agreement>>) -> Self {
         Self { agreement, ..self }
     }
 
-    pub(crate) fn with_rivalry(mut self, rivalry: Rivalry) -> Self {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_rivalry(mut self, rivalry: Rivalry) -> Self {
         self.rivalry = rivalry;
         if self.awaits_rivals() {
             self.public_owners = Arc::default();
@@ -215,7 +220,8 @@ impl View {
     }
 
     /// Until when an absent voter may have a lease from an earlier majority.
-    pub(crate) fn rivals_until(&self) -> Option<Instant> {
+    #[doc(hidden)]
+    pub fn rivals_until(&self) -> Option<Instant> {
         match self.rivalry {
             Rivalry::Until(lease_ends) => Some(lease_ends),
             Rivalry::None | Rivalry::Unknown => None,
@@ -253,12 +259,14 @@ impl View {
     }
 
     /// All members, as services see them: one that was removed is still a suspect until its lease for keys has ended.
-    pub(crate) fn members_by_lease(&self) -> impl Iterator<Item = &Member> {
+    #[doc(hidden)]
+    pub fn members_by_lease(&self) -> impl Iterator<Item = &Member> {
         self.members_by_lease.as_ref().unwrap_or(&self.members).iter().map(|(_, member)| member)
     }
 
     /// All members, as work sees them: one that was removed is still a suspect until its lease for tasks has ended.
-    pub(crate) fn members_with_tasks(&self) -> impl Iterator<Item = &Member> {
+    #[doc(hidden)]
+    pub fn members_with_tasks(&self) -> impl Iterator<Item = &Member> {
         self.members_with_tasks.as_ref().unwrap_or(&self.members).iter().map(|(_, member)| member)
     }
 
@@ -270,7 +278,8 @@ impl View {
 
     /// Whether a lease ends only by a verdict of the voters. No other member can then have started a task of this node
     /// during its term.
-    pub(crate) fn trusts_voters(&self) -> bool {
+    #[doc(hidden)]
+    pub fn trusts_voters(&self) -> bool {
         self.trusts_voters
     }
 

@@ -32,7 +32,7 @@ pub fn of_panic(panic: Box<dyn Any + Send>) -> String {
 }
 
 /// Why a spawned task has no result.
-pub(crate) fn of_task(error: tokio::task::JoinError) -> String {
+pub fn of_task(error: tokio::task::JoinError) -> String {
     error.try_into_panic().map_or("it was dropped".into(), of_panic)
 }
 

@@ -40,9 +40,9 @@ use crate::lock::Lock;
 use crate::losses::LostMember;
 use crate::os::system::Clock;
 use crate::publisher::{RingChange, listen};
+use crate::tasks::Tasks;
 use crate::telemetry::event_log::EventLog;
 use crate::telemetry::journal::Journal;
-use crate::work::Work;
 
 mod address;
 mod call_request;
@@ -85,7 +85,7 @@ struct Parts {
     name: Name,
     gossip: Gossip,
     calls: Arc<Calls>,
-    work: Work,
+    tasks: Box<dyn Tasks>,
     renewal: Renewal,
     state_directory: PathBuf,
     /// `None` outside the development mode.

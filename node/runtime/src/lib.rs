@@ -67,6 +67,8 @@ pub mod spawning;
 #[cfg(unix)]
 mod state;
 #[cfg(unix)]
+pub mod tasks;
+#[cfg(unix)]
 pub mod telemetry;
 #[cfg(unix)]
 pub mod transport;
@@ -76,6 +78,3 @@ pub mod typed;
 pub mod virtual_time;
 #[cfg(unix)]
 mod voters_leases;
-#[expect(missing_docs, reason = "only the packages of Swimring use it")]
-#[cfg(unix)]
-pub mod work;

@@ -7,11 +7,11 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use swimring_proto::work::mailbox::Next;
 use swimring_runtime::failures::shortened;
 use swimring_runtime::telemetry::trace;
 use swimring_runtime::typed::format::Format;
-use swimring_runtime::work::letters::{Letter, Verdict};
+use swimring_work::handover::mailbox::Next;
+use swimring_work::letters::{Letter, Verdict};
 use tokio::sync::{mpsc, oneshot};
 
 use super::codec::Codec;
@@ -116,7 +116,7 @@ impl<C: DeserializeOwned, R: Serialize, E> Activation<C, R, E> {
     pub async fn next(&mut self) -> Option<(C, Reply<R>)> {
         trace::switch_to(&[]);
         if !std::mem::replace(&mut self.has_loaded, true) {
-            self.node.host.work().troubles.note_loaded(self.inbox.declared.name);
+            self.node.work.troubles.note_loaded(self.inbox.declared.name);
             self.inbox.note_loaded().await;
         }
         loop {

@@ -8,8 +8,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use serde::{Deserialize, Serialize};
 use swimring_membership::codec::Blob;
 use swimring_runtime::typed::format::Format;
-use swimring_runtime::work::shards::Wanted;
 use swimring_values::replica::stored::alarm;
+use swimring_work::shards::Wanted;
 
 use super::routing::{Route, TIMEOUT};
 use super::{ActorError, Declaration};
@@ -60,7 +60,7 @@ pub(super) async fn set<C: Serialize>(
     command: &C,
 ) -> Result<(), ActorError> {
     let command = Format::Named.encode(command).map_err(ActorError::unencodable)?;
-    node.host.work().command_readers.check(type_name::<C>(), &command).map_err(ActorError::unencodable)?;
+    node.work.command_readers.check(type_name::<C>(), &command).map_err(ActorError::unencodable)?;
     let alarm = Alarm {
         actors: declared.name.into(),
         has_shards: declared.shards.is_some(),

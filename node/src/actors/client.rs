@@ -8,7 +8,7 @@ use serde::de::DeserializeOwned;
 use swimring_proto::member_report::TroubleKind;
 use swimring_runtime::typed::CallError;
 use swimring_runtime::typed::format::Format;
-use swimring_runtime::work::shards::Wanted;
+use swimring_work::shards::Wanted;
 
 use super::codec::Codec;
 use super::routing::{Encode, Replied, Route, TIMEOUT};
@@ -40,7 +40,7 @@ impl Swimring {
 
     /// Shows a trouble in `status`.
     pub(super) fn note_trouble(&self, name: &'static str, kind: TroubleKind, why: &str) {
-        self.host.work().troubles.note(self.host.clock().now(), name, kind, why);
+        self.work.troubles.note(self.host.clock().now(), name, kind, why);
     }
 }
 
@@ -118,7 +118,7 @@ impl<C: Serialize, R: DeserializeOwned, E> ActorClient<C, R, E> {
     }
 
     fn encoder(&self, command: &C) -> impl Encode {
-        let readers = &self.node.host.work().command_readers;
+        let readers = &self.node.work.command_readers;
         move |format| self.codec(format).encode_for(readers, command).map_err(ActorError::unencodable)
     }
 

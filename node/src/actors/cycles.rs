@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use swimring_membership::Backoff;
-use swimring_proto::work::mailbox::ActorId;
+use swimring_work::handover::mailbox::ActorId;
 
 use super::inbox::Inbox;
 use super::routing::Route;

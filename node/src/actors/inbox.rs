@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use swimring_proto::work::mailbox::{ActorId, Mailbox, Next, Subject};
-use swimring_runtime::work::keys::KeyInbox;
-use swimring_runtime::work::letters::Letter;
-use swimring_runtime::work::mailboxes::ShardInbox;
+use swimring_work::handover::mailbox::{ActorId, Mailbox, Next, Subject};
+use swimring_work::keys::KeyInbox;
+use swimring_work::letters::Letter;
+use swimring_work::mailboxes::ShardInbox;
 
 use super::Declaration;
 

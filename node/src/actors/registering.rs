@@ -9,16 +9,16 @@ use futures_util::future::{BoxFuture, lazy};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use swimring_proto::member_report::TroubleKind;
-use swimring_proto::work::keys::Abort;
 use swimring_runtime::failures;
 use swimring_runtime::telemetry::trace;
-use swimring_runtime::work::keys::KeyOwner;
-use swimring_runtime::work::mailboxes::{ShardInbox, ShardMailboxes};
+use swimring_work::handover::keys::Abort;
+use swimring_work::keys::KeyOwner;
+use swimring_work::mailboxes::{ShardInbox, ShardMailboxes};
 
 use super::cycles::CURRENT;
 use super::inbox::{Inbox, InboxOf};
 use super::serving::Mailboxes;
-use super::{Activation, Actor, Declaration, service_of};
+use super::{Activation, Actor, Declaration, service_of_actors};
 use crate::work::outcome_of;
 use crate::{Builder, Shard, Shards, Swimring, TaskResult};
 
@@ -105,13 +105,14 @@ impl Builder {
     }
 
     fn add_key_actors(mut self, declared: Declaration, spawner: Spawner) -> Self {
-        let owner = KeyOwner::new(declared.name, &service_of(declared.name), declared.limits);
+        let owner = KeyOwner::new(declared.name, &service_of_actors(declared.name), declared.limits);
         self = self.serve_mailboxes(declared, Mailboxes::OfKeys(Arc::clone(&owner)));
         self.host.services.insert(owner.handover_name().into(), owner.handover_service());
         self.host.has_key_tasks = true;
         self.keys.push(Box::new(move |node| {
             let host = node.host.clone();
-            owner.start(&host, Arc::new(move |inbox| spawner(InboxOf::Key(inbox), node.clone())));
+            let work = Arc::clone(&node.work);
+            owner.start(&host, &work, Arc::new(move |inbox| spawner(InboxOf::Key(inbox), node.clone())));
         }));
         self
     }

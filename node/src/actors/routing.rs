@@ -4,17 +4,17 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use swimring_membership::{Backoff, Instant, OfferId, StopStage, codec};
-use swimring_proto::work::keys::starts_tasks;
-use swimring_proto::work::mailbox::{ActorId, Subject};
 use swimring_runtime::calls::CallOptions;
 use swimring_runtime::typed::CallError;
 use swimring_runtime::typed::format::{BY_POSITION, Format};
-use swimring_runtime::work::letters::{DEFERRED, Envelope, RequestHead, Verdict, enclose, open};
-use swimring_runtime::work::shards::{ShardId, Wanted};
+use swimring_work::handover::keys::starts_tasks;
+use swimring_work::handover::mailbox::{ActorId, Subject};
+use swimring_work::letters::{DEFERRED, Envelope, RequestHead, Verdict, enclose, open};
+use swimring_work::shards::{ShardId, Wanted};
 
 use super::cycles::Waiting;
 use super::frames::{self, FrameReader, FrameWriter};
-use super::{ActorError, service_of};
+use super::{ActorError, service_of_actors};
 use crate::forwarder::wire::Scope;
 use crate::{NodeId, NotExecuted, StreamRequest, Swimring, Unknown};
 
@@ -139,7 +139,7 @@ impl<'a> Route<'a> {
         if self.node.host.stop_stage() < StopStage::EndsTasks {
             return false;
         }
-        let service = OfferId::of(&service_of(self.name));
+        let service = OfferId::of(&service_of_actors(self.name));
         !self.node.view().members().any(|member| starts_tasks(member, service))
     }
 
@@ -188,7 +188,7 @@ impl<'a> Route<'a> {
         if !self.has_shards {
             return Some(Destination { member: None, shard: None });
         }
-        let shards = &self.node.host.work().shards;
+        let shards = &self.node.work.shards;
         let (member, shard) = shards.locate(&self.node.view(), OfferId::of(self.name), self.wanted)?;
         Some(Destination { member: Some(member), shard: Some(shard) })
     }
@@ -211,7 +211,7 @@ impl<'a> Route<'a> {
 
     async fn call_once(&self, attempt: Attempt) -> Result<Bytes, CallError> {
         let timeout = self.time_until(attempt.deadline);
-        let mut options = CallOptions::new(service_of(self.name), self.key(), attempt.request, timeout);
+        let mut options = CallOptions::new(service_of_actors(self.name), self.key(), attempt.request, timeout);
         if let Some(member) = attempt.to.member {
             options = options.at(member, Scope::Members);
         }
@@ -224,7 +224,7 @@ impl<'a> Route<'a> {
         }
         let timeout = self.time_until(attempt.deadline);
         let mut request =
-            StreamRequest::new(service_of(self.name), self.key()).timeout(timeout).idle_timeout(Duration::MAX);
+            StreamRequest::new(service_of_actors(self.name), self.key()).timeout(timeout).idle_timeout(Duration::MAX);
         if let Some(member) = attempt.to.member {
             request = request.at(member);
         }

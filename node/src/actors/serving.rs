@@ -9,20 +9,20 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use swimring_membership::{Instant, codec};
 use swimring_proto::member_report::TroubleKind;
-use swimring_proto::work::mailbox::{ActorId, Subject};
 use swimring_runtime::calls::long_streams::StreamService;
 use swimring_runtime::service::Entry;
 use swimring_runtime::telemetry::meter::{Ending, Meter};
 use swimring_runtime::typed::format::Format;
-use swimring_runtime::work::keys::KeyOwner;
-use swimring_runtime::work::letters::{DEFERRED, Envelope, Letter, RequestHead, Ticket, Verdict, enclose, open};
-use swimring_runtime::work::mailboxes::ShardMailboxes;
-use swimring_runtime::work::shards::ShardId;
+use swimring_work::handover::mailbox::{ActorId, Subject};
+use swimring_work::keys::KeyOwner;
+use swimring_work::letters::{DEFERRED, Envelope, Letter, RequestHead, Ticket, Verdict, enclose, open};
+use swimring_work::mailboxes::ShardMailboxes;
+use swimring_work::shards::ShardId;
 use tokio::sync::{mpsc, oneshot};
 
 use super::cycles::wait_for_cycle;
 use super::frames::{self, FrameWriter};
-use super::{Declaration, service_of};
+use super::{Declaration, service_of_actors};
 use crate::{Builder, CALL_TIMEOUT_MAX, LongStream, NodeHandle, Request, Swimring};
 
 /// How many events a subscriber may be behind.
@@ -84,7 +84,7 @@ impl Builder {
             let begun = server.begin(Incoming { key, timeout, is_forwarded, context, subscriber: None }, body);
             Arc::clone(&server).respond(begun).map(Ok)
         });
-        let service = service_of(declared.name);
+        let service = service_of_actors(declared.name);
         self.add(&service, calls.quick().everywhere()).add_stream_service(&service, streams)
     }
 }

@@ -145,7 +145,7 @@ impl<C: Serialize, R: DeserializeOwned, E: DeserializeOwned> Following<C, R, E> 
     async fn subscribe(&mut self) -> Result<R, ActorError> {
         let host = &self.client.node.host;
         if self.events.take().is_some() {
-            let turn = host.work().resubscriptions.take_turn(host.clock().now(), RESUBSCRIBE_GAP);
+            let turn = self.client.node.work.resubscriptions.take_turn(host.clock().now(), RESUBSCRIBE_GAP);
             self.subscribes_at = self.subscribes_at.max(turn);
         }
         if host.clock().now() < self.subscribes_at {

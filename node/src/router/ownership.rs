@@ -8,7 +8,7 @@ use bytes::Bytes;
 use hyper::StatusCode;
 use hyper::http::request::Parts;
 use swimring_membership::OfferId;
-use swimring_runtime::work::shards::{RunningShard, ShardId, Wanted};
+use swimring_work::shards::{RunningShard, ShardId, Wanted};
 
 use super::past_rings::PastRings;
 use crate::{NodeId, Swimring, View, Why};
@@ -53,7 +53,7 @@ impl Ownership {
     fn locate(&self, view: &View, shards: OnShards, key: &[u8]) -> Option<(NodeId, ShardId)> {
         let wanted =
             if shards.by_number { Wanted::Number(str::from_utf8(key).ok()?.parse().ok()?) } else { Wanted::OfKey(key) };
-        self.node.host.work().shards.locate(view, shards.work, wanted)
+        self.node.work.shards.locate(view, shards.work, wanted)
     }
 
     /// The member that runs the key's shard. `None` if requests go by the ring.
@@ -85,9 +85,7 @@ impl Ownership {
             return None;
         }
         let shard = match self.shards {
-            Some(shards) => {
-                Some(self.node.host.work().shards.running(shards.work, self.locate(&view, shards, key)?.1)?)
-            }
+            Some(shards) => Some(self.node.work.shards.running(shards.work, self.locate(&view, shards, key)?.1)?),
             None => None,
         };
         self.node.count_request(me, &self.service, key);

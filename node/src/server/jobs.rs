@@ -35,7 +35,7 @@ async fn run(State(node): State<Swimring>, Path(name): Path<String>) -> Result<J
             format!("no member offers the job {name}: start its `swimring run` or its application\n"),
         ));
     }
-    in_time(node.host.work().jobs.change(|board| board.ask_for_run(job.now_ms, &name, job.shards))).await?;
+    in_time(node.work.jobs.change(|board| board.ask_for_run(job.now_ms, &name, job.shards))).await?;
     Ok(Json(json!({ "jobs": [job] })))
 }
 
@@ -50,7 +50,7 @@ async fn forget(State(node): State<Swimring>, Path(name): Path<String>) -> Resul
             ),
         ));
     }
-    in_time(node.host.work().jobs.change(|board| board.forget(&name))).await?;
+    in_time(node.work.jobs.change(|board| board.forget(&name))).await?;
     Ok(Json(json!({ "jobs": [job] })))
 }
 
@@ -60,7 +60,7 @@ async fn find(node: &Swimring, name: &str) -> Result<JobReport, Refusal> {
 }
 
 async fn fetch(node: &Swimring) -> Result<Vec<JobReport>, Refusal> {
-    let jobs = &node.host.work().jobs;
+    let jobs = &node.work.jobs;
     in_time(jobs.fetch(&node.host)).await?;
     Ok(jobs.reports(&node.host))
 }

@@ -15,7 +15,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{delete, get};
 use serde::{Deserialize, Serialize};
 use swimring_runtime::lock::Lock;
-use swimring_runtime::work::{Assignment, InvalidWork, LAST_CALL, Offer, Runner, WorkSettings};
+use swimring_work::{Assignment, InvalidWork, LAST_CALL, Offer, Runner, WorkSettings};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -216,7 +216,7 @@ impl Clients {
         // Made before the offer, because the client may go away while this waits.
         let withdrawing = gone.child_token();
         let _is_gone_on_drop = gone.drop_guard();
-        let offer = self.node.host.work().offer(settings, runner, withdrawing).await?;
+        let offer = self.node.work.offer(settings, runner, withdrawing).await?;
 
         let mut offers = self.offers.lock();
         offers.retain(|_, offer| !offer.is_withdrawn());
@@ -302,7 +302,7 @@ impl Client {
 
     async fn has_to_stop(&self, assignment: &Assignment) {
         assignment.stopping.cancelled().await;
-        self.clients.node.host.work().last_call.run_until_cancelled(tokio::time::sleep(self.finishes_within)).await;
+        self.clients.node.work.last_call.run_until_cancelled(tokio::time::sleep(self.finishes_within)).await;
     }
 
     fn tell(&self, event: Event) {

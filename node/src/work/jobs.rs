@@ -9,9 +9,9 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use futures_util::FutureExt;
 use swimring_proto::jobs::{Calendar, FinishedRun, JobId, Record, Run};
 use swimring_runtime::log_event;
-use swimring_runtime::work::jobs::Jobs;
-use swimring_runtime::work::times::{Times, exact_time};
-use swimring_runtime::work::{Assignment, InvalidWork, Runner, WorkSettings};
+use swimring_work::jobs::Jobs;
+use swimring_work::times::{Times, exact_time};
+use swimring_work::{Assignment, InvalidWork, Runner, WorkSettings};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -173,7 +173,7 @@ impl Job {
     }
 
     fn jobs(&self) -> &Jobs {
-        &self.node.host.work().jobs
+        &self.node.work.jobs
     }
 
     fn times(&self) -> &Times {

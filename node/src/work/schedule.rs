@@ -3,7 +3,7 @@
 use std::fmt::{self, Display, Formatter};
 use std::time::Duration;
 
-use swimring_runtime::work::times::{Times, exact_time};
+use swimring_work::times::{Times, exact_time};
 
 /// When a job runs, and for how long it may. See [`Builder::scheduled_job`](crate::Builder::scheduled_job).
 ///

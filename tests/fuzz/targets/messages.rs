@@ -28,4 +28,5 @@ fuzz_target!(|input: &[u8]| {
     }
     assert_round_trip::<Offers>(input, &mut Vec::new());
     check_decoders(input);
+    swimring_work::fuzzing::check_decoders(input);
 });

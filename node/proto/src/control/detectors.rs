@@ -10,7 +10,7 @@ use super::Control;
 use crate::eligibility::crash_loop::CrashLoop;
 use crate::eligibility::{Cause, Eligibility, Reason};
 use crate::leases::InheritedLease;
-use crate::work::Rivalry;
+use crate::rivals::Rivalry;
 
 /// The part of this node's record that follows from its eligibility.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]

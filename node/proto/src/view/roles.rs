@@ -17,6 +17,12 @@ pub const RESERVED_PREFIX: &str = "swimring.";
 /// The built-in services that are older than the prefix.
 const BUILT_IN_WITHOUT_PREFIX: [&str; 4] = ["kv", "front.tunnel", "front.tunnel.lasting", "front.sessions"];
 
+/// The service for the calls and streams of the actors with this name.
+#[doc(hidden)]
+pub fn service_of_actors(name: &str) -> String {
+    [name, ".live"].concat()
+}
+
 /// The id by which members list a service. `None` for the built-in services: their calls go to named members, or to the ring, where the
 /// values are.
 pub fn listed_id(service: &str) -> Option<OfferId> {

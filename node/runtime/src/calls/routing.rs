@@ -126,12 +126,12 @@ impl Calls {
     }
 
     /// The term of the lease for tasks. See [`LivenessLease::term`].
-    pub(crate) fn lease_term(&self) -> Option<u64> {
+    pub fn lease_term(&self) -> Option<u64> {
         self.routing.task_lease.terms.term(self.clock.now())
     }
 
     /// The same, unless the published view is too old to start tasks by.
-    pub(crate) fn term_for_new_tasks(&self, now: Instant) -> Option<u64> {
+    pub fn term_for_new_tasks(&self, now: Instant) -> Option<u64> {
         let lease = &self.routing.task_lease;
         let term = lease.terms.term(now)?;
         let view = self.routing.peek();
@@ -139,7 +139,7 @@ impl Calls {
     }
 
     /// See [`Routing::peek`].
-    pub(crate) fn peek_view(&self) -> Guard<Arc<View>> {
+    pub fn peek_view(&self) -> Guard<Arc<View>> {
         self.routing.peek()
     }
 
@@ -149,7 +149,7 @@ impl Calls {
     }
 
     /// Makes all later fences of the cluster higher than this one.
-    pub(crate) fn announce_fence(&self, fence: u64) {
+    pub fn announce_fence(&self, fence: u64) {
         if fence > self.routing.peek().fence() {
             self.control.remember_fence(fence);
         }

@@ -1,7 +1,5 @@
 //! How a running node gives up its keys and takes them again: for a cordon, a hand-over, or an application that is not ready.
 
-use std::sync::atomic::Ordering;
-
 use futures_util::future::OptionFuture;
 use swimring_membership::{Member, OfferId, State, StopStage};
 use swimring_proto::eligibility::Reason;
@@ -99,7 +97,7 @@ impl Host {
             tracing::info!("this node is not cordoned, and takes keys once its application is ready");
         } else {
             log_event!(self.log(), INFO, event = "ready", "this node takes keys again");
-            self.forget_unsaved_tasks();
+            self.tasks().forget_unsaved_actors();
         }
         *self.0.gossip.cordon.lock() = cordon;
         let (done, applied) = oneshot::channel();
@@ -112,7 +110,7 @@ impl Host {
         if self.note_readiness(is_ready) {
             if is_ready {
                 log_event!(self.log(), INFO, event = "ready", "the application of this node is ready");
-                self.forget_unsaved_tasks();
+                self.tasks().forget_unsaved_actors();
             } else {
                 log_event!(
                     self.log(),
@@ -136,13 +134,6 @@ impl Host {
             not_ready.get_or_insert(Cordon { since: self.clock().now(), is_hand_over: true });
         }
         is_ready != was_ready
-    }
-
-    /// The tasks that failed while the node gave up its keys do not belong to a later departure.
-    fn forget_unsaved_tasks(&self) {
-        if !self.work().is_leaving() {
-            self.work().unsaved.store(0, Ordering::Relaxed);
-        }
     }
 
     /// Lets the other owners copy what they will keep without this node, which serves its keys meanwhile.

@@ -1,6 +1,5 @@
 //! How a node ends: leaving gracefully, and closing at once. `Shutdown` decides the steps.
 
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -41,7 +40,7 @@ impl Host {
         let clock = self.clock();
         let mut shutdown = wound_down.departure(clock.now());
         shutdown.note_cordoned(self.present_cordon().map(|cordon| cordon.since));
-        let work = self.work();
+        let tasks = self.tasks();
         calls.long_streams.leaving.cancel();
         let mut cut_off = Unfinished::default();
         let mut unsaved_tasks = 0;
@@ -54,12 +53,12 @@ impl Host {
             let is_voter = clock.now() < votes_until && self.is_needed_as_voter();
             let has_leftovers = self.keeper().is_some_and(Keeper::has_leftovers)
                 && (clock.now() < absent_until || !self.may_keep_its_files());
-            shutdown.note_entries(is_voter || has_leftovers || !work.is_finished() || work.await_unannounced_saves());
+            shutdown.note_entries(is_voter || has_leftovers || !tasks.is_finished() || tasks.await_unannounced_saves());
             match shutdown.next(clock.now(), unfinished, calls.connections().open_count()) {
                 ShutdownStep::GiveUpKeys => self.ask_by(shutdown.last(), ControlRequest::Drain).await,
                 ShutdownStep::StopAccepting => {
-                    unsaved_tasks = work.count_unsaved_tasks();
-                    work.cut_off();
+                    unsaved_tasks = tasks.count_running_actors();
+                    tasks.cut_off();
                     calls.stop_accepting();
                     self.warn_of_dropped_values();
                 }
@@ -87,7 +86,7 @@ impl Host {
             );
         }
         self.close().await;
-        unsaved_tasks += work.unsaved.load(Ordering::Relaxed);
+        unsaved_tasks += tasks.count_unsaved_actors();
         Unfinished { own: cut_off.own + unsaved_tasks, ..cut_off }
     }
 
@@ -99,14 +98,6 @@ impl Host {
         !self.view().members().any(would_take)
             && self.stage_of_tasks() == StopStage::Finished
             && self.keeper().and_then(Keeper::counts).is_some_and(|data| data.saving.is_some())
-    }
-
-    /// An actor has failed or was dropped. If that belongs to the node's departure, [`leave`](Self::leave) reports it.
-    pub(crate) fn note_unsaved_task(&self) {
-        let is_draining = self.view().member(self.id()).is_some_and(|own| own.record.phase() == Phase::Draining);
-        if is_draining || self.work().is_leaving() {
-            self.work().unsaved.fetch_add(1, Ordering::Relaxed);
-        }
     }
 
     /// How many values this node has in memory only.
@@ -144,7 +135,7 @@ impl Host {
     }
 
     pub async fn close(&self) {
-        self.work().cut_off();
+        self.tasks().cut_off();
         self.0.calls.close().await;
         self.ask(ControlRequest::Close).await;
         _ = tokio::time::timeout(CLOSE_MAX, self.0.gossip.inbox.closed()).await;

@@ -4,25 +4,30 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use swimring_membership::ordered::OrderedSet;
-use swimring_membership::{Instant, OfferId, Offers, SERVICES_MAX, WorkOffer};
+use swimring_membership::{OfferId, Offers, SERVICES_MAX, WorkOffer};
+use swimring_proto::jobs;
 use swimring_proto::view::{View, listed_id};
-use swimring_proto::work::Liveness;
 use tokio::sync::oneshot;
 
 use super::{Host, HostSettings};
 use crate::gossip::ControlRequest;
 use crate::log_event;
-use crate::work::Work;
+use crate::tasks::Tasks;
 
 const TASKS_CHECK_EVERY: Duration = Duration::from_millis(100);
 
 impl Host {
-    pub fn work(&self) -> &Work {
-        &self.0.work
+    pub(super) fn tasks(&self) -> &dyn Tasks {
+        &*self.0.tasks
+    }
+
+    /// Writes the records of jobs into the state directory.
+    pub async fn store_jobs(&self, records: Vec<jobs::Record>) {
+        self.ask(ControlRequest::StoreJobs(records)).await;
     }
 
     /// Lists this work in the node's record. Returns once the node's own view has it.
-    pub(crate) async fn publish_work(&self, work: Vec<WorkOffer>) {
+    pub async fn publish_work(&self, work: Vec<WorkOffer>) {
         let (done, published) = oneshot::channel();
         self.ask(ControlRequest::OfferWork(work, done)).await;
         // This fails only if the node has ended.
@@ -37,17 +42,12 @@ impl Host {
         };
         while let Some(view) = self.wait_for(|view| stopping(view).is_some()).await {
             if let Some(incarnation) = stopping(&view)
-                && !self.work().has_key_tasks()
+                && !self.tasks().has_key_tasks()
             {
                 self.ask(ControlRequest::TasksEnded(incarnation)).await;
             }
             tokio::time::sleep(TASKS_CHECK_EVERY).await;
         }
-    }
-
-    /// Whether tasks may run here. Read the view after this.
-    pub(crate) fn liveness(&self, now: Instant) -> Liveness {
-        Liveness { term: self.calls().term_for_new_tasks(now), removals: self.removals() }
     }
 
     /// How often this node has learnt that other members had removed it.

@@ -9,6 +9,7 @@ use swimring_proto::affiliation::Refused;
 use swimring_proto::eligibility::Reason;
 use swimring_proto::footprint::Footprint;
 use swimring_proto::member_report::{Load, MemberReport, Memory};
+pub(crate) use swimring_proto::report::SERVICE;
 use swimring_proto::report::{DataCounts, KeyReport, Question, Report};
 use swimring_proto::survey;
 use swimring_proto::view::View;
@@ -18,15 +19,12 @@ use tokio::sync::oneshot;
 
 use super::renewal::CertificateSummary;
 use super::{Host, Parts, report_json};
+pub(crate) use crate::calls::LOAD_SERVICE;
 use crate::gossip::ControlRequest;
 use crate::keeper::Keeper;
 use crate::sabotage;
 use crate::service::{self, Request, ServiceError, handler};
 use crate::telemetry::client_places;
-
-pub(crate) use swimring_proto::report::SERVICE;
-
-pub(crate) use crate::calls::LOAD_SERVICE;
 
 /// In larger clusters, round trips are not reported: there would be too many.
 const ROUND_TRIPS_MAX: usize = 12;
@@ -152,11 +150,7 @@ impl Host {
             majority: self.majority_report(),
             refused_voters: self.refused_voters(&view),
             memory: report.data.as_ref().and_then(|data| self.memory(data)),
-            work: self.work().reports().await,
-            live: self.work().live_reports(),
-            live_troubles: self.work().troubles.report(self.clock().now()),
             met_other_ca_ago_s: self.0.gossip.met_other_ca_at.lock().map(|at| self.clock().now().since(at).as_secs()),
-            jobs: self.work().jobs.kept_reports(self),
             load: Some(self.load(&view)),
             requests: self.0.calls.requests.report(self.clock().now()),
             waits: self.0.calls.waits(),
@@ -165,6 +159,7 @@ impl Host {
             basics: Some(report),
             ..MemberReport::default()
         };
+        self.tasks().add_to(self, &mut own).await;
         if reason.is_some() {
             own.probation_s = self.probation_left().await.map(|left| left.as_secs() + 1);
         }

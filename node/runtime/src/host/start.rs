@@ -13,11 +13,11 @@ use swimring_proto::affiliation::{self, ClusterId, Files};
 use swimring_proto::control::Control;
 use swimring_proto::eligibility::Reason;
 use swimring_proto::epochs::FoundValues;
+use swimring_proto::fences::fence_at;
 use swimring_proto::hello::Class;
 use swimring_proto::leases::Tolerance;
 use swimring_proto::peers::{Peers, PeersConfig};
 use swimring_proto::winding_down::Cordon;
-use swimring_proto::work::fence_at;
 use swimring_ring::{ARCS_LOG2_MAX, ARCS_LOG2_MIN, Hashing, KeyHasher, Placement};
 
 use super::address::{Advertise, Follower, address_towards_seeds};
@@ -41,6 +41,7 @@ use crate::preparation::{Directories, Owner};
 use crate::service::{Entry, Services};
 use crate::spawning::spawn;
 use crate::state::{Found, State};
+use crate::tasks::Tasks;
 use crate::telemetry::event_log::EventLog;
 use crate::telemetry::journal::Journal;
 use crate::telemetry::metrics;
@@ -48,7 +49,6 @@ use crate::transport::endpoint::{Port, TransportKeys};
 use crate::transport::relay::Relay;
 use crate::transport::tls::{IdleTimeouts, Tls};
 use crate::typed::format::Readers;
-use crate::work::{self, Work};
 
 /// What `swimring::Builder` collects. Its methods document the fields.
 #[non_exhaustive]
@@ -346,6 +346,16 @@ impl Prepared {
         self.hasher
     }
 
+    /// Of the actors that this node runs.
+    pub fn command_readers(&self) -> &Readers {
+        &self.settings.command_readers
+    }
+
+    /// The records of jobs that the last process has stored.
+    pub fn job_records(&self) -> Vec<swimring_proto::jobs::Record> {
+        self.state.jobs()
+    }
+
     /// Makes the node take no keys until it has loaded its values, and says so with [`Host::set_reason`].
     pub fn withhold_keys(&mut self, has_files: bool) {
         self.has_files = has_files;
@@ -373,16 +383,12 @@ impl Prepared {
     }
 
     /// Runs the node. `before_joining` starts the layers above, so that they see its first view.
-    pub fn start<T>(mut self, before_joining: impl FnOnce(Host) -> T) -> Result<T, StartError> {
+    pub fn start<T>(mut self, tasks: Box<dyn Tasks>, before_joining: impl FnOnce(Host) -> T) -> Result<T, StartError> {
         let answering = report::Answering::default();
         self.add_service(report::SERVICE, report::service(answering.clone()));
-        let (work, work_inputs) = Work::new(self.settings.command_readers.clone());
-        self.add_service(swimring_proto::work::SERVICE, work.service());
         self.add_service(report::LOAD_SERVICE, report::load_service(answering.clone()));
         self.add_service(informing::SERVICE, informing::service(answering.clone()));
         self.add_service(super::orders::SERVICE, super::orders::service(answering.clone()));
-        let job_records = self.state.jobs();
-        self.add_service(work::jobs::SERVICE, work.jobs.service(Clock::new(Arc::clone(self.system()))));
         let local = self.gossip_socket.local_addr();
         let advertise = self.settings.advertise.clone();
         let remembered = self.state.members();
@@ -390,14 +396,13 @@ impl Prepared {
         let has_empty_seed = self.settings.has_empty_seed && !self.seeds.is_configured();
         let entry = self.entry.take();
         let registry = entry.as_ref().map(|entry| entry.registry.clone());
-        let (parts, seeds) = self.assemble(work.clone(), registry)?;
+        let (parts, seeds) = self.assemble(tasks, registry)?;
         let host = Host(Arc::new(parts));
         answering.set(Arc::downgrade(&host.0)).expect("it is set once");
 
         let started = before_joining(host.clone());
         host.calls().spawn(super::preparing::prepare(host.clone()));
-        work.jobs.start(&host, job_records);
-        host.calls().spawn(work::Driver::new(host.clone(), work).run(work_inputs));
+        host.tasks().start(&host);
         if has_key_tasks {
             host.calls().spawn(host.clone().report_ended_tasks());
         }
@@ -416,7 +421,7 @@ impl Prepared {
     }
 
     /// Also returns the seeds, which the node needs to join.
-    fn assemble(self, work: Work, registry: Option<Registry>) -> Result<(Parts, Seeds), StartError> {
+    fn assemble(self, tasks: Box<dyn Tasks>, registry: Option<Registry>) -> Result<(Parts, Seeds), StartError> {
         let Self {
             settings,
             identity,
@@ -572,7 +577,7 @@ impl Prepared {
             has_address_from_application: false.into(),
             gossip,
             calls,
-            work,
+            tasks,
         };
         Ok((parts, seeds))
     }

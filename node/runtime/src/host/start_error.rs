@@ -9,8 +9,8 @@ use swimring_membership::{InvalidConfig, InvalidProfile, Name};
 use swimring_ring::{ARCS_LOG2_MAX, ARCS_LOG2_MIN};
 
 use crate::credentials::identity::IdentityError;
+use crate::tasks::InvalidWork;
 use crate::transport::tls::TlsError;
-use crate::work::InvalidWork;
 
 /// Why a node could not start. The cause is the configuration or the machine.
 #[derive(thiserror::Error)]

@@ -14,7 +14,6 @@ use super::Host;
 use crate::gossip::ControlRequest;
 use crate::keeper::Keeper;
 use crate::log_event;
-use crate::work::LAST_CALL;
 
 /// How long a step waits for the view that shows it. A gossip thread that hangs must not keep the node from ending.
 const PUBLISHED_WITHIN: Duration = Duration::from_millis(200);
@@ -35,7 +34,7 @@ impl Host {
         let mut found = Situation::default();
         loop {
             if has_ended_effects {
-                self.work().withdraw_last_actors();
+                self.tasks().withdraw_last_actors();
             }
             found.stage = if !clients.is_terminated() {
                 StopStage::ServesClients
@@ -51,7 +50,7 @@ impl Host {
             }
             let now = self.clock().now();
             match wind_down.next(now, &found) {
-                Step::EndWork => self.work().withdraw_offers(),
+                Step::EndWork => self.tasks().withdraw_offers(),
                 Step::Prefill => prefill.set(self.prefill_successors().fuse()),
                 Step::EndEffects => {
                     self.end_effects();
@@ -60,7 +59,7 @@ impl Host {
                 }
                 Step::GiveUpKeys => _ = timeout(PUBLISHED_WITHIN, self.cordon_for_hand_over()).await,
                 Step::TakeKeysBack => _ = timeout(PUBLISHED_WITHIN, self.take_keys_back()).await,
-                Step::EndActors => self.work().withdraw_actors(),
+                Step::EndActors => self.tasks().withdraw_actors(),
                 Step::GiveUpVote => self.ask_by(now + PUBLISHED_WITHIN, ControlRequest::Drain).await,
                 Step::WarnOfLoss => self.warn_of_loss(policy.awaits_successor_for),
                 Step::Wait => tokio::select! {
@@ -77,7 +76,7 @@ impl Host {
 
     fn update_situation(&self, found: &mut Situation) {
         found.others = Others::of(&self.view());
-        found.has_ending_tasks = self.work().has_ending_tasks() || self.has_running_effects();
+        found.has_ending_tasks = self.tasks().has_ending_tasks() || self.has_running_effects();
         found.has_leftovers = self.keeper().is_some_and(Keeper::has_leftovers);
         found.cordon = self.present_cordon();
     }
@@ -94,7 +93,7 @@ impl Host {
 
     /// The stage of a node that starts no more effects.
     pub(super) fn stage_of_tasks(&self) -> StopStage {
-        if self.work().is_finished() && !self.has_running_effects() {
+        if self.tasks().is_finished() && !self.has_running_effects() {
             StopStage::Finished
         } else {
             StopStage::EndsTasks
@@ -114,9 +113,7 @@ impl Host {
 
     /// The commands of jobs get SIGTERM shortly before the tasks are aborted.
     pub(super) fn give_last_call_before(&self, cut_off_at: Instant, grace: Duration) {
-        if self.clock().now() + LAST_CALL.min(grace / 4) >= cut_off_at {
-            self.work().last_call.cancel();
-        }
+        self.tasks().note_time_left(cut_off_at.since(self.clock().now()), grace);
     }
 
     fn warn_of_loss(&self, wait: Duration) {

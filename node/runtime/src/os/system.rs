@@ -311,7 +311,8 @@ impl std::fmt::Debug for Clock {
 }
 
 impl Clock {
-    pub(crate) fn new(system: Arc<dyn System>) -> Self {
+    /// The clock of this system.
+    pub fn new(system: Arc<dyn System>) -> Self {
         Self(system)
     }
 

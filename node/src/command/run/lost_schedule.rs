@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use swimring_runtime::options::variables::{OF_OTHER_COMMANDS, intended_name, is_service_link, nearest, of_nodes};
-use swimring_runtime::work::times::Times;
+use swimring_work::times::Times;
 
 const CRON: &str = "SWIMRING_CRON";
 const EVERY: &str = "SWIMRING_EVERY";

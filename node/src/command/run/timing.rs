@@ -5,7 +5,7 @@ use std::time::UNIX_EPOCH;
 use clap::Args;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use swimring_runtime::options::numbers::seconds;
-use swimring_runtime::work::times::{Times, exact_time};
+use swimring_work::times::{Times, exact_time};
 
 use super::lost_schedule::{self, Variables};
 use crate::command::value_parsers::word;

@@ -6,8 +6,8 @@ use rustdoc_types::{Attribute, Crate, Id, Item, ItemEnum, ItemKind, Module, Use}
 
 /// The crates that programs reach only through `swimring`. Their own paths are not public, nor is what they hide from the
 /// documentation.
-pub(crate) const INTERNAL_CRATES: [&str; 4] =
-    ["swimring_proto", "swimring_redis", "swimring_runtime", "swimring_values"];
+pub(crate) const INTERNAL_CRATES: [&str; 5] =
+    ["swimring_proto", "swimring_redis", "swimring_runtime", "swimring_values", "swimring_work"];
 
 /// Items of the other crates that are hidden from the documentation, and whose source says that they may change. They count as
 /// private, so no statement names them.

@@ -2,7 +2,7 @@
 
 use swimring_membership::{OfferId, State};
 use swimring_proto::view::View;
-use swimring_proto::work::keys::service_of;
+use swimring_proto::view::service_of_actors;
 use swimring_runtime::service::Request;
 
 use super::{FailedEffect, LISTED_MAX};
@@ -66,6 +66,6 @@ fn describe(entry: &Entry, view: &View, kinds: Kinds<'_>) -> Option<FailedEffect
 
 /// A member that has crashed may return with them.
 fn is_retired(kind: &str, view: &View) -> bool {
-    let service = OfferId::of(&service_of(kind));
+    let service = OfferId::of(&service_of_actors(kind));
     !view.members().any(|member| member.state != State::Left && member.record.offers().lists(service))
 }
