@@ -129,7 +129,7 @@ impl<W> Replica<W> {
         let Some(view) = &self.stored.view else { return };
         let owned = &view.owned;
         for group in 0..self.stored.config.layout.groups() as u16 {
-            self.stored.entries.retain(group.into(), |entry| !all && owned.has(entry.place()));
+            self.stored.entries.retain(group.into(), |entry| !all && owned.has(entry.key_hash()));
         }
     }
 

@@ -203,15 +203,15 @@ impl<'a> Listing<'a> {
     /// The values of a group that the earlier pages have not had.
     fn left_in<'b>(&self, all: &'b Entries, now: Instant, group: u16) -> impl Iterator<Item = &'b Entry> + use<'a, 'b> {
         let Position(key_hash, key) = &self.question.from;
-        let is_left = move |entry: &&Entry| (entry.place().0, entry.content().key()) >= (*key_hash, &**key);
+        let is_left = move |entry: &&Entry| (entry.key_hash().0, entry.content().key()) >= (*key_hash, &**key);
         all.group(group.into()).iter().filter(move |entry| entry.is_live(now)).filter(is_left)
     }
 
     /// Adds each key hash as a whole, because the store's lock is held meanwhile.
     fn add_group(&mut self, all: &Entries, now: Instant, group: u16, is_wanted: impl Fn(KeyHash) -> bool) -> Added {
         let mut by_key_hash: OrderedMap<u64, Vec<&Entry>> = OrderedMap::new();
-        for entry in self.left_in(all, now, group).filter(|entry| is_wanted(entry.place())) {
-            by_key_hash.entry(entry.place().0).or_default().push(entry);
+        for entry in self.left_in(all, now, group).filter(|entry| is_wanted(entry.key_hash())) {
+            by_key_hash.entry(entry.key_hash().0).or_default().push(entry);
         }
         for (key_hash, mut entries) in by_key_hash {
             let bytes: u64 = entries.iter().copied().map(bytes_in_page).sum();
@@ -260,7 +260,7 @@ impl<'a> Listing<'a> {
             }
             None => record_of(all, now, entry, unix_ms_of),
         };
-        self.part.records.extend(record.map(|record| (entry.place().0, record)));
+        self.part.records.extend(record.map(|record| (entry.key_hash().0, record)));
         self.bytes += bytes_in_page(entry);
     }
 
@@ -298,7 +298,7 @@ fn value_to_export(all: &Entries, now: Instant, entry: &Entry) -> Option<Vec<u8>
     let value = entry.whole().into_owned();
     let Some(other) = other_encoding(key) else { return Some(value) };
     let rank = |entry: &Entry| (entry.version(), is_entity(entry.content().key()));
-    let is_hidden = all.get(now, entry.place(), &other).is_some_and(|other| rank(other) > rank(entry));
+    let is_hidden = all.get(now, entry.key_hash(), &other).is_some_and(|other| rank(other) > rank(entry));
     (!is_hidden && !is_removed(key, &value)).then_some(value)
 }
 

@@ -68,7 +68,7 @@ fn list(replica: &Replica, request: &Request, name: Option<&str>) -> Vec<FailedE
         let (map, key) = split_key(entry.content().key())?;
         Some(FailedEffect {
             name: effect.name.into(),
-            id: effect_id(entry.place(), effect.number),
+            id: effect_id(entry.key_hash(), effect.number),
             map: map.into(),
             key: key.into(),
             attempts: effect.attempts,

@@ -133,14 +133,14 @@ async fn list(store: &Store, question: &Question<'_>) -> Option<Listing> {
 
 fn keys_in<'a>(replica: &'a Replica, now: Instant, map: &str, group: u16) -> OrderedSet<&'a [u8]> {
     let served =
-        replica.entries().group(group.into()).iter().filter(|entry| replica.access(entry.place()) == Access::Served);
+        replica.entries().group(group.into()).iter().filter(|entry| replica.access(entry.key_hash()) == Access::Served);
     let keys = served.filter_map(|entry| {
         let (length, rest) = entry.content().key().split_first()?;
         if usize::from(length & !MARK) != map.len() {
             return None;
         }
         let key = rest.strip_prefix(map.as_bytes())?;
-        (version_of(StoredKeys::new(entry.place(), map, key).get(replica, now)) > 0).then_some(key)
+        (version_of(StoredKeys::new(entry.key_hash(), map, key).get(replica, now)) > 0).then_some(key)
     });
     keys.collect()
 }

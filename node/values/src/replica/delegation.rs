@@ -110,7 +110,7 @@ impl<W> Replica<W> {
     pub(crate) fn await_service(&mut self, now: Instant, group: u16, key_hash: Option<KeyHash>, caller: W) {
         match &mut self.mode {
             Mode::Epochs(epochs, _) => epochs.await_claim(now, &mut self.stored, group, key_hash, caller),
-            Mode::Moving(_) => self.await_claim(self.stored.config.layout.place_of(group.into(), 0), caller),
+            Mode::Moving(_) => self.await_claim(self.stored.config.layout.start_of_cell(group.into(), 0), caller),
         }
     }
 

@@ -135,8 +135,8 @@ impl<W> Epochs<W> {
         self.chosen.present.epoch
     }
 
-    /// This process's place in the present list.
-    fn own_place(&self) -> Option<usize> {
+    /// This process's index in the present list.
+    fn own_index(&self) -> Option<usize> {
         self.chosen.present.owners.iter().position(|owner| owner.process == self.me)
     }
 
@@ -164,7 +164,7 @@ impl<W> Epochs<W> {
             self.reconsider(now, stored);
         }
         self.links.follow(&self.view);
-        if self.is_active && self.chosen.lists.is_settled() && self.own_place().is_some() {
+        if self.is_active && self.chosen.lists.is_settled() && self.own_index().is_some() {
             stored.durability.predecessors.clear();
             self.forget_earlier_processes();
             stored.past.has_caught_up = true;
@@ -175,7 +175,7 @@ impl<W> Epochs<W> {
     /// Whether the next list lacks this owner, although it has not given up its keys.
     fn is_dropped_unasked(&self, view: &ClusterView, next: &Chosen) -> bool {
         let stays = next.present.owners.iter().any(|owner| owner.process == self.me);
-        self.own_place().is_some() && !stays && view.is_owner(self.me.node)
+        self.own_index().is_some() && !stays && view.is_owner(self.me.node)
     }
 
     /// Begins to take part in the present epoch, unless the store cannot say yet what it has.
@@ -192,7 +192,7 @@ impl<W> Epochs<W> {
         self.links.follow(&self.view);
         self.share_lineage();
         stored.versions.note_new_ring();
-        if self.own_place().is_some() {
+        if self.own_index().is_some() {
             self.first_owned.get_or_insert(self.followed);
         }
         self.begin_claims(now);

@@ -322,7 +322,7 @@ impl<W> Moving<W> {
             && !self.claims.is_claiming(group as u16)
         {
             let mut owned =
-                cells::numbers(view.owned.group(group)).map(|cell| self.config.layout.place_of(group, cell));
+                cells::numbers(view.owned.group(group)).map(|cell| self.config.layout.start_of_cell(group, cell));
             assert!(
                 owned.all(|key_hash| stored.access(key_hash) == Access::Served),
                 "an owner serves or claims each key"

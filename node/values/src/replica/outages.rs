@@ -312,7 +312,7 @@ impl Outages {
     /// `settled`.
     pub(super) fn need_tombstone(&self, entry: &Entry, settled: u64) -> bool {
         let is_unknown_to_missing = !self.missing.is_empty() && written_at(entry.version()) > settled;
-        is_unknown_to_missing || self.gaps.cover(entry.place(), entry.copies())
+        is_unknown_to_missing || self.gaps.cover(entry.key_hash(), entry.copies())
     }
 
     pub(super) fn lost_values(&self, now: Instant, copies: u8) -> Option<LostValues> {

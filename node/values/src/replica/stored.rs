@@ -272,7 +272,7 @@ impl<W> Stored<W> {
         assert!(self.versions.settled() <= self.versions.last(), "only versions that exist are settled");
         self.assert_agenda();
         for entry in self.entries.group(group) {
-            assert_eq!(self.entries.group_of(entry.place()), group);
+            assert_eq!(self.entries.group_of(entry.key_hash()), group);
             assert!(entry.version() <= self.versions.last(), "the next write of a key gets a higher version");
             assert!(!entry.is_deleted() || entry.expires().is_some(), "a tombstone is looked at again");
         }

@@ -105,7 +105,7 @@ impl Store {
             self.with(|replica| {
                 let group = replica.entries().group(next).iter();
                 let served =
-                    group.filter(|entry| entry.is_live(now) && replica.access(entry.place()) == Access::Served);
+                    group.filter(|entry| entry.is_live(now) && replica.access(entry.key_hash()) == Access::Served);
                 keys.extend(served.filter_map(|entry| Some(entry.content().key().strip_prefix(&*prefix)?.to_vec())));
             });
             next += 1;

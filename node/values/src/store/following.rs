@@ -180,8 +180,11 @@ impl Keeper for Store {
         let now = self.now().unwrap_or_default();
         let found = self.with(|replica| {
             let group = replica.entries().group_of(key_hash);
-            let here =
-                replica.entries().group(group).iter().filter(|entry| entry.place() == key_hash && entry.is_live(now));
+            let here = replica
+                .entries()
+                .group(group)
+                .iter()
+                .filter(|entry| entry.key_hash() == key_hash && entry.is_live(now));
             here.fold((0, 0), |(count, bytes), entry| (count + 1, bytes + entry.whole_bytes()))
         });
         found.unwrap_or_default()

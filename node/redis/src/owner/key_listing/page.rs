@@ -85,7 +85,7 @@ impl Page<'_> {
             if is_new_rank && (looked_at >= PIECE_ENTRIES || may_end && self.is_full()) {
                 return Some(keys);
             }
-            let is_listed = entry.is_live(now) && !replica.is_leftover(entry.place());
+            let is_listed = entry.is_live(now) && !replica.is_leftover(entry.key_hash());
             let Some(key) = entry.content().key().strip_prefix(&*self.prefix).filter(|_| is_listed) else {
                 self.skipped += 1;
                 continue;

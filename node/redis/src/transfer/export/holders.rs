@@ -90,7 +90,7 @@ async fn part(store: &Store, HolderQuestion { page, present, settled }: &HolderQ
 /// Adds a page of a large key hash. No snapshot would help, because each page may come from another holder.
 fn add_first_keys(listing: &mut Listing<'_>, all: &Entries, now: Instant) {
     let key_hash = listing.question.from.0;
-    let left = listing.left_in(all, now, group_of(key_hash)).filter(|entry| entry.place().0 == key_hash);
+    let left = listing.left_in(all, now, group_of(key_hash)).filter(|entry| entry.key_hash().0 == key_hash);
     let mut keys: BinaryHeap<_> = left.map(|entry| Reverse(entry.content().key())).collect();
     let sorted = std::iter::from_fn(|| all.find(KeyHash(key_hash), keys.pop()?.0));
     listing.add_some(all, now, sorted, b"");

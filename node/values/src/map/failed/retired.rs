@@ -39,7 +39,7 @@ pub(super) async fn list(store: &Store, request: &Request, kinds: Kinds<'_>) -> 
     for group in 0..1 << GROUPS_LOG2 {
         store.with(|replica| {
             let is_served =
-                |entry: &&Entry| entry.is_live(request.received) && replica.access(entry.place()) == Access::Served;
+                |entry: &&Entry| entry.is_live(request.received) && replica.access(entry.key_hash()) == Access::Served;
             let with_timers = replica.entries().group(group).iter().filter(|entry| entry.due().is_some());
             let retired = with_timers.filter(is_served).filter_map(|entry| describe(entry, &request.view, kinds));
             alarms.extend(retired.take(LISTED_MAX - alarms.len()));
@@ -54,7 +54,7 @@ fn describe(entry: &Entry, view: &View, kinds: Kinds<'_>) -> Option<FailedEffect
     let kind = alarm::kind_of(map).filter(|kind| kinds == Kinds::All || kinds == Kinds::One(kind))?;
     (is_retired(kind, view) && alarm::is_pending(entry)).then(|| FailedEffect {
         name: alarm::EFFECT.into(),
-        id: effect_id(entry.place(), NUMBER),
+        id: effect_id(entry.key_hash(), NUMBER),
         map: map.into(),
         key: key.into(),
         attempts: outbox_of(entry).effects.iter().map(|effect| effect.attempts).sum(),

@@ -16,7 +16,7 @@ use crate::replica::transfer::{Arrival, Named};
 /// A manifest whose entries are being pulled.
 #[derive(Debug)]
 pub(super) struct Adoption {
-    /// The place of the link.
+    /// The index of the link.
     pub(super) from: usize,
     pub(super) number: u64,
     pub(super) group: u16,
@@ -44,7 +44,7 @@ impl<W> Epochs<W> {
             let mut arcs = Arcs::default();
             let mut taken = Vec::new();
             for Named { version, .. } in staged {
-                let arc = self.transfers.staging.get(*version).map(|entry| self.positions.arc_of(entry.place()));
+                let arc = self.transfers.staging.get(*version).map(|entry| self.positions.arc_of(entry.key_hash()));
                 if let Some(arc) = arc.filter(|arc| !positioned.has(arc.number)) {
                     arcs.insert(arc.number);
                     taken.extend(self.transfers.staging.take(*version));
@@ -105,7 +105,7 @@ impl<W> Epochs<W> {
     fn adopt(&mut self, now: Instant, stored: &mut Stored<W>, group: u16, bundle: &Bundle, entries: Vec<Named>) {
         let arcs = self.lower_than(group, bundle.position, &bundle.arcs);
         let division = self.positions.scheme.division;
-        let is_adopted = |entry: &Entry| arcs.has(division.arc_of(entry.place()).number);
+        let is_adopted = |entry: &Entry| arcs.has(division.arc_of(entry.key_hash()).number);
         stored.entries.log.end_step();
 
         let mut keys: Vec<u64> = entries.iter().map(|named| named.version.key).collect();

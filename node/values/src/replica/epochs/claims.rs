@@ -40,7 +40,7 @@ const PAUSE_MAX: Duration = Duration::from_millis(100);
 /// Arcs that another process has reported.
 #[derive(Debug)]
 pub(super) struct Offer {
-    /// The place of its link.
+    /// The index of its link.
     pub(super) from: usize,
     pub(super) arcs: Arcs,
     pub(super) position: Position,
@@ -80,17 +80,17 @@ pub(super) struct Claims {
     pub(super) awaited: OrderedSet<String>,
     /// The same names as each owner has told them, by its place.
     pub(super) awaited_by: OrderedMap<usize, OrderedSet<String>>,
-    /// By the place of the link, with the time of their arrival.
+    /// By the index of the link, with the time of their arrival.
     pub(super) reports: OrderedMap<usize, (Report, Instant)>,
-    /// The places whose reports count, because their processes are present.
+    /// The indices whose reports count, because their processes are present.
     pub(super) witnesses: OrderedSet<usize>,
-    /// By group: where the callers of each place wait.
+    /// By group: where the callers of each link wait.
     pub(super) orphans: OrderedMap<u16, Vec<(usize, ArcId, Position)>>,
     /// `None` while the store waits for more reports.
     pub(super) evidence: Option<Evidence>,
     /// When the evidence has to be gathered again.
     reconsider_at: Option<Instant>,
-    /// What other owners have fetched and not got yet, with the places of their links.
+    /// What other owners have fetched and not got yet, with the indices of their links.
     pub(super) fetched_by_others: OrderedMap<u16, Vec<(usize, Bundle)>>,
     pub(super) adoptions: OrderedMap<WantId, Adoption>,
     /// The groups to look at.
@@ -101,17 +101,17 @@ pub(super) struct Claims {
     /// How many groups each owner has last said that it claims, and when this store has said so.
     pub(super) claimed_by: OrderedMap<usize, u16>,
     told_at: Instant,
-    /// The places of the owners that have stamped all their arcs, and this store's last change by then.
+    /// The indices of the owners that have stamped all their arcs, and this store's last change by then.
     pub(super) finished: OrderedSet<usize>,
     pub(super) finished_in: Step,
 }
 
 impl Claims {
-    pub(super) fn add_report(&mut self, now: Instant, place: usize, report: Report) {
+    pub(super) fn add_report(&mut self, now: Instant, link_index: usize, report: Report) {
         for &(arc, position) in &report.orphans {
-            self.orphans.entry(arc.group).or_default().push((place, arc, position));
+            self.orphans.entry(arc.group).or_default().push((link_index, arc, position));
         }
-        self.reports.insert(place, (report, now));
+        self.reports.insert(link_index, (report, now));
         if !self.open.is_empty() {
             self.reconsider_at = Some(now);
         }
@@ -129,7 +129,7 @@ impl Claims {
 impl<W> Epochs<W> {
     pub(super) fn begin_claims(&mut self, now: Instant) {
         self.claims.began = now;
-        if self.own_place().is_none() {
+        if self.own_index().is_none() {
             return;
         }
         let division = self.positions.scheme.division;
@@ -171,10 +171,10 @@ impl<W> Epochs<W> {
         }
         let is_present = |process: Instance| process == self.me || self.view.has_other(process);
         claims.witnesses =
-            claims.reports.keys().copied().filter(|place| is_present(self.links[*place].process)).collect();
-        let witness = |place: &usize| {
-            let (report, received) = &claims.reports[place];
-            let link = &self.links[*place];
+            claims.reports.keys().copied().filter(|link_index| is_present(self.links[*link_index].process)).collect();
+        let witness = |link_index: &usize| {
+            let (report, received) = &claims.reports[link_index];
+            let link = &self.links[*link_index];
             let (files_end, has_undone_reset) = if link.process == self.me {
                 (&self.lineage.known.files_end, self.lineage.known.has_undone_reset)
             } else {
@@ -266,8 +266,8 @@ impl<W> Epochs<W> {
             && now >= self.claims.told_at.max(self.claims.began) + PROGRESS_EVERY
         {
             self.claims.told_at = now;
-            for (place, _) in self.claims.reports.range(self.count_owners()..) {
-                self.links.send(*place, &Message::Claiming(self.claims.open.len() as u16));
+            for (link_index, _) in self.claims.reports.range(self.count_owners()..) {
+                self.links.send(*link_index, &Message::Claiming(self.claims.open.len() as u16));
             }
         }
     }
@@ -304,14 +304,14 @@ impl<W> Epochs<W> {
         if !self.is_active || self.claims.open.len() > self.claims.missing.len() {
             return;
         }
-        let Some(place) = self.own_place() else { return };
+        let Some(link_index) = self.own_index() else { return };
         if self.has_missing() {
-            if self.claims.awaited_by.get(&place) != Some(&self.claims.awaited) {
-                self.claims.awaited_by.insert(place, self.claims.awaited.clone());
+            if self.claims.awaited_by.get(&link_index) != Some(&self.claims.awaited) {
+                self.claims.awaited_by.insert(link_index, self.claims.awaited.clone());
                 self.tell_all(&Message::Awaits(self.claims.awaited.clone()));
             }
-        } else if self.claims.finished.insert(place) {
-            self.claims.awaited_by.remove(&place);
+        } else if self.claims.finished.insert(link_index) {
+            self.claims.awaited_by.remove(&link_index);
             self.claims.finished_in = stored.durability.last_step;
             self.tell_all(&Message::Finished);
         }

@@ -223,24 +223,24 @@ impl Doubted {
         self.list.epoch >= stamp
     }
 
-    /// The places of an arc's holders, the owner first. None if it cannot have been served.
+    /// The indices of an arc's holders, the owner first. None if it cannot have been served.
     fn holders(&self, arc: KeyHash) -> SmallVec<[usize; COPIES_MAX + 1]> {
         self.holders_among(self.rank(&[arc]).of(0))
     }
 
-    /// List and ranking are both sorted by node, so the indices are places.
+    /// List and ranking are both sorted by node, so their indices are equal.
     fn rank(&self, arcs: &[KeyHash]) -> OwnerIndices {
         self.ranking.owner_indices(arcs, usize::from(self.list.copies) + 1)
     }
 
     /// The [`holders`](Self::holders) of an arc with these first owners.
     fn holders_among(&self, ranked: &[u16]) -> SmallVec<[usize; COPIES_MAX + 1]> {
-        let places: SmallVec<[usize; COPIES_MAX + 1]> = ranked.iter().copied().map(usize::from).collect();
-        let process = |place: usize| self.list.owners[place].process.life;
-        let was_silent = |place: &usize| {
-            self.silences.contains(&Silence::between(self.list.epoch, process(places[0]), process(*place)))
+        let indices: SmallVec<[usize; COPIES_MAX + 1]> = ranked.iter().copied().map(usize::from).collect();
+        let process = |owner_index: usize| self.list.owners[owner_index].process.life;
+        let was_silent = |owner_index: &usize| {
+            self.silences.contains(&Silence::between(self.list.epoch, process(indices[0]), process(*owner_index)))
         };
-        if !self.silences.is_empty() && places.iter().any(was_silent) { SmallVec::new() } else { places }
+        if !self.silences.is_empty() && indices.iter().any(was_silent) { SmallVec::new() } else { indices }
     }
 
     /// Whether a holder may have better files than it has reported, for an arc whose highest position has this stamp.
@@ -263,26 +263,27 @@ impl Doubted {
     fn omissions(&self, arc: KeyHash, stamp: Epoch, epoch: Epoch) -> Vec<Omission> {
         let holders = self.holders(arc);
         let mut trusted = None;
-        for place in &holders {
-            match self.fates[*place] {
+        for owner_index in &holders {
+            match self.fates[*owner_index] {
                 Fate::Vouched { by_files: None, .. } => return Vec::new(),
                 Fate::Vouched { by_files, .. } => trusted = by_files,
                 _ => {}
             }
         }
-        let omitted = holders.into_iter().filter(|place| self.lacks_files(&self.fates[*place], stamp));
-        let omission = |place: usize| {
-            let holder = self.list.owners[place].name.clone();
-            Omission { epoch, holder, stand_in: self.stand_ins[place], trusted }
+        let omitted = holders.into_iter().filter(|owner_index| self.lacks_files(&self.fates[*owner_index], stamp));
+        let omission = |owner_index: usize| {
+            let holder = self.list.owners[owner_index].name.clone();
+            Omission { epoch, holder, stand_in: self.stand_ins[owner_index], trusted }
         };
         omitted.map(omission).collect()
     }
 
     fn verdict(&self, holders: &[usize], stamp: Epoch) -> Verdict {
-        let Some(owner) = holders.first().map(|place| self.list.owners[*place].process.life) else {
+        let Some(owner) = holders.first().map(|owner_index| self.list.owners[*owner_index].process.life) else {
             return Verdict::Proven;
         };
-        let has_any = |is_it: &dyn Fn(&Fate) -> bool| holders.iter().any(|place| is_it(&self.fates[*place]));
+        let has_any =
+            |is_it: &dyn Fn(&Fate) -> bool| holders.iter().any(|owner_index| is_it(&self.fates[*owner_index]));
         // Files could be a snapshot, so a holder that is about to report gets its time.
         let trusts_files = self.is_overdue || !has_any(&|fate| *fate == Fate::Unheard);
         if has_any(&|fate| *fate == Fate::Late) {
@@ -338,10 +339,10 @@ impl Evidence {
         for doubted in self.open_for(stamp) {
             let holders = doubted.holders(arc);
             if doubted.verdict(&holders, stamp) == verdict {
-                let blamed = holders
-                    .iter()
-                    .filter(|place| verdict != Verdict::Missing || doubted.is_awaited(&doubted.fates[**place], stamp));
-                names.extend(blamed.map(|place| doubted.list.owners[*place].name.as_str()));
+                let blamed = holders.iter().filter(|owner_index| {
+                    verdict != Verdict::Missing || doubted.is_awaited(&doubted.fates[**owner_index], stamp)
+                });
+                names.extend(blamed.map(|owner_index| doubted.list.owners[*owner_index].name.as_str()));
             }
         }
         if names.is_empty() { vec!["members of forgotten epochs"] } else { names }

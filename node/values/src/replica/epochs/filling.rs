@@ -56,7 +56,7 @@ impl<W> Epochs<W> {
     }
 
     fn has_to_fill(&self) -> bool {
-        self.is_active && self.lacks_copies() && self.own_place().is_some()
+        self.is_active && self.lacks_copies() && self.own_index().is_some()
     }
 
     /// The most copies that the next epoch should have.

@@ -112,12 +112,12 @@ impl<W> Epochs<W> {
     /// Sends all of the lineage to the stores that lack it. Nothing is sent to a process before it is in the view.
     pub(super) fn share_lineage(&mut self) {
         self.lineage.names.extend(self.view.own.as_ref().map(|own| own.name.to_string()));
-        for place in self.links.places() {
-            let link = &mut self.links[place];
+        for link_index in self.links.indices() {
+            let link = &mut self.links[link_index];
             let member = self.view.others.get(&link.process.node).filter(|member| member.process == link.process);
             if !link.lineage.is_open && member.is_some_and(|member| member.knows_lineage) {
                 link.lineage.is_open = true;
-                self.links.send(place, &Message::Lineage(self.lineage.known.clone()));
+                self.links.send(link_index, &Message::Lineage(self.lineage.known.clone()));
             }
         }
     }
@@ -135,9 +135,9 @@ impl<W> Epochs<W> {
             self.set_files_aside(stored);
         }
         let message = Message::Lineage(Lineage { omissions: news.omissions, ..Lineage::default() });
-        for place in self.links.places() {
-            if self.links[place].lineage.is_open {
-                self.links.send(place, &message);
+        for link_index in self.links.indices() {
+            if self.links[link_index].lineage.is_open {
+                self.links.send(link_index, &message);
             }
         }
     }
@@ -153,16 +153,16 @@ impl<W> Epochs<W> {
 
     fn has_entries_with(&self, stored: &Stored<W>, stamps: Range<Epoch>) -> bool {
         let mut entries = (0..GROUPS).flat_map(|group| stored.entries.group(group.into()));
-        entries.any(|entry| stamps.contains(&self.positions.of(self.positions.arc_of(entry.place())).stamp))
+        entries.any(|entry| stamps.contains(&self.positions.of(self.positions.arc_of(entry.key_hash())).stamp))
     }
 
     /// To be called when an epoch ends. A list can name a process that is dead already.
     pub(super) fn note_silences(&mut self, stored: &mut Stored<W>, next: &List) {
-        if !self.is_active || self.own_place().is_none() {
+        if !self.is_active || self.own_index().is_none() {
             return;
         }
         let is_gone = |process| next.owners.iter().all(|owner| owner.process != process);
-        let owners = (0..self.count_owners()).map(|place| &self.links[place]);
+        let owners = (0..self.count_owners()).map(|link_index| &self.links[link_index]);
         let silent = owners.filter(|link| !link.lineage.was_heard && link.process != self.me && is_gone(link.process));
         let silences = silent.map(|link| Silence::between(self.epoch(), self.me.life, link.process.life)).collect();
         self.hear_lineage(stored, &Lineage { silences, ..Lineage::default() });
@@ -175,8 +175,8 @@ impl<W> Epochs<W> {
         }
         let pause = NOTICE_EVERY.max(NOTICE_EVERY_PER_OWNER * self.count_owners() as u32);
         self.lineage.notice_at = None;
-        for place in self.links.places() {
-            let link = &mut self.links[place];
+        for link_index in self.links.indices() {
+            let link = &mut self.links[link_index];
             let step = link.outbound.last_step.max(link.inbound.last_step).min(stored.durability.saved_step);
             let exchange = &mut link.lineage;
             if !exchange.is_open || step <= exchange.told_step {
@@ -189,7 +189,7 @@ impl<W> Epochs<W> {
             exchange.told_step = step;
             exchange.paused_until = now + pause;
             let notice = Lineage { synced: [(self.me.life, step)].into(), ..Lineage::default() };
-            self.links.send(place, &Message::Lineage(notice));
+            self.links.send(link_index, &Message::Lineage(notice));
         }
     }
 

@@ -75,11 +75,11 @@ pub(super) struct Link {
     pause: Duration,
 }
 
-/// A link has the place of its owner in the list. Those to other processes follow.
+/// A link has the index of its owner in the list. Those to other processes follow.
 #[derive(Debug)]
 pub(super) struct Links {
     all: Vec<Link>,
-    places: OrderedMap<Instance, usize>,
+    indices: OrderedMap<Instance, usize>,
     /// The links that may have something to send, and when those that have failed may try again.
     ready: OrderedSet<usize>,
     paused: OrderedMap<usize, Instant>,
@@ -99,7 +99,7 @@ impl Links {
     pub(super) fn new(owners: &[Owner], last_request: u64) -> Self {
         let mut links = Self {
             all: Vec::new(),
-            places: OrderedMap::new(),
+            indices: OrderedMap::new(),
             ready: OrderedSet::new(),
             paused: OrderedMap::new(),
             in_flight: OrderedMap::new(),
@@ -110,7 +110,7 @@ impl Links {
             silent: None,
         };
         for owner in owners {
-            links.place_of(owner.process);
+            links.index_of(owner.process);
         }
         links
     }
@@ -119,13 +119,13 @@ impl Links {
         self.last_request
     }
 
-    pub(super) fn places(&self) -> Range<usize> {
+    pub(super) fn indices(&self) -> Range<usize> {
         0..self.all.len()
     }
 
     /// Adds a link if there is none.
-    pub(super) fn place_of(&mut self, process: Instance) -> usize {
-        *self.places.entry(process).or_insert_with(|| {
+    pub(super) fn index_of(&mut self, process: Instance) -> usize {
+        *self.indices.entry(process).or_insert_with(|| {
             self.all.push(Link {
                 process,
                 outbound: Outbound::default(),
@@ -152,26 +152,26 @@ impl Links {
         self.ready.extend(0..self.all.len());
     }
 
-    pub(super) fn send(&mut self, place: usize, message: &Message<'_>) {
-        self.all[place].outbound.push(message);
-        self.ready.insert(place);
+    pub(super) fn send(&mut self, link_index: usize, message: &Message<'_>) {
+        self.all[link_index].outbound.push(message);
+        self.ready.insert(link_index);
     }
 
-    pub(super) fn send_write(&mut self, place: usize, target: Target, write: &Message<'_>) {
-        self.all[place].outbound.push_write(target, write);
-        self.ready.insert(place);
+    pub(super) fn send_write(&mut self, link_index: usize, target: Target, write: &Message<'_>) {
+        self.all[link_index].outbound.push_write(target, write);
+        self.ready.insert(link_index);
     }
 
-    pub(super) fn ask_for_receipt(&mut self, place: usize) {
-        if !std::mem::replace(&mut self.all[place].outbound.needs_receipt, true) {
-            self.ready.insert(place);
+    pub(super) fn ask_for_receipt(&mut self, link_index: usize) {
+        if !std::mem::replace(&mut self.all[link_index].outbound.needs_receipt, true) {
+            self.ready.insert(link_index);
         }
     }
 
     /// Ends the pause of a link whose process has shown that it is in this epoch.
-    pub(super) fn resume(&mut self, place: usize) {
-        if self.paused.remove(&place).is_some() {
-            self.ready.insert(place);
+    pub(super) fn resume(&mut self, link_index: usize) {
+        if self.paused.remove(&link_index).is_some() {
+            self.ready.insert(link_index);
         }
     }
 
@@ -190,12 +190,12 @@ impl Links {
     }
 
     pub(super) fn handle_timeout(&mut self, now: Instant) {
-        self.ready.extend(self.paused.iter().filter(|(_, until)| **until <= now).map(|(place, _)| *place));
+        self.ready.extend(self.paused.iter().filter(|(_, until)| **until <= now).map(|(link_index, _)| *link_index));
         self.paused.retain(|_, until| now < *until);
         if self.probe_at.take_if(|at| *at <= now).is_some() {
-            for place in self.places() {
-                if self.all[place].is_full {
-                    self.ask_for_receipt(place);
+            for link_index in self.indices() {
+                if self.all[link_index].is_full {
+                    self.ask_for_receipt(link_index);
                 }
             }
         }
@@ -217,17 +217,18 @@ impl Links {
             return;
         }
         let others = self.all.iter().enumerate().filter(|(_, link)| link.is_present && link.process.node != node);
-        let tested: Vec<usize> = others.map(|(place, _)| place).take(TESTED_MAX).collect();
-        let is_slow =
-            |place: &usize| self.all[*place].unanswered_since.is_some_and(|since| now.since(since) > WATCH_EVERY);
+        let tested: Vec<usize> = others.map(|(link_index, _)| link_index).take(TESTED_MAX).collect();
+        let is_slow = |link_index: &usize| {
+            self.all[*link_index].unanswered_since.is_some_and(|since| now.since(since) > WATCH_EVERY)
+        };
         if tested.is_empty() || tested.iter().any(is_slow) || is_late {
             self.troubled_at = now;
         }
         if now >= doubted_at.max(self.troubled_at) + (SILENT_AFTER - DOUBTED_AFTER) {
             self.silent = Some(node);
         }
-        for place in tested {
-            self.ask_for_receipt(place);
+        for link_index in tested {
+            self.ask_for_receipt(link_index);
         }
     }
 }
@@ -235,23 +236,23 @@ impl Links {
 impl Index<usize> for Links {
     type Output = Link;
 
-    fn index(&self, place: usize) -> &Link {
-        &self.all[place]
+    fn index(&self, link_index: usize) -> &Link {
+        &self.all[link_index]
     }
 }
 
 impl IndexMut<usize> for Links {
-    fn index_mut(&mut self, place: usize) -> &mut Link {
-        &mut self.all[place]
+    fn index_mut(&mut self, link_index: usize) -> &mut Link {
+        &mut self.all[link_index]
     }
 }
 
 impl<W> Epochs<W> {
     /// Sends a message to all owners, and to the other processes that have reported.
     pub(super) fn tell_all(&mut self, message: &Message<'_>) {
-        for place in self.links.places() {
-            if self.links[place].process != self.me {
-                self.links.send(place, message);
+        for link_index in self.links.indices() {
+            if self.links[link_index].process != self.me {
+                self.links.send(link_index, message);
             }
         }
     }
@@ -262,12 +263,12 @@ impl<W> Epochs<W> {
 
     pub(crate) fn poll_request(&mut self, now: Instant, stored: &Stored<W>) -> Option<Outgoing> {
         let links = &mut self.links;
-        while let Some(&place) = links.ready.first() {
-            let link = &mut links.all[place];
+        while let Some(&link_index) = links.ready.first() {
+            let link = &mut links.all[link_index];
             // One call is enough to find out whether it answers.
             let is_answering = link.lease.is_some() && link.pause.is_zero();
             let may_send =
-                link.is_present && !links.paused.contains_key(&place) && (is_answering || link.in_flight == 0);
+                link.is_present && !links.paused.contains_key(&link_index) && (is_answering || link.in_flight == 0);
             if may_send && let Some((number, piece)) = link.outbound.poll_segment() {
                 let segment = Segment {
                     epoch: self.chosen.lists.present_id(),
@@ -284,19 +285,19 @@ impl<W> Epochs<W> {
                 links.watch_at.get_or_insert(now + DOUBTED_AFTER);
                 links.last_request += 1;
                 let id = links.last_request | OWN_REQUEST;
-                links.in_flight.insert(id, (place, ReadLease { begins: now, length: segment.lease }));
+                links.in_flight.insert(id, (link_index, ReadLease { begins: now, length: segment.lease }));
                 return Some(Outgoing { id, to: link.process, body: segment.encode() });
             }
-            links.ready.remove(&place);
+            links.ready.remove(&link_index);
         }
         None
     }
 
     /// An answer to a request of an earlier epoch counts for nothing.
     pub(crate) fn handle_answer(&mut self, now: Instant, stored: &mut Stored<W>, id: u64, answer: RequestOutcome<'_>) {
-        let Some((place, lease)) = self.links.in_flight.remove(&id) else { return };
-        self.links.ready.insert(place);
-        let link = &mut self.links.all[place];
+        let Some((link_index, lease)) = self.links.in_flight.remove(&id) else { return };
+        self.links.ready.insert(link_index);
+        let link = &mut self.links.all[link_index];
         link.in_flight -= 1;
         if matches!(answer, RequestOutcome::Body(_)) {
             link.unanswered_since = (link.in_flight > 0).then_some(now);
@@ -305,7 +306,7 @@ impl<W> Epochs<W> {
         let Some(receipt) = receipt else {
             link.outbound.rewind();
             link.is_present = self.view.has_other(link.process);
-            self.links.paused.entry(place).or_insert_with(|| {
+            self.links.paused.entry(link_index).or_insert_with(|| {
                 link.pause = BACKOFF.after(link.pause);
                 now + link.pause
             });
@@ -321,6 +322,6 @@ impl<W> Epochs<W> {
         }
         stored.clock.hear(now, receipt.time);
         self.claims.end_pause();
-        self.wake(now, stored, Obstacle::Holder(place));
+        self.wake(now, stored, Obstacle::Holder(link_index));
     }
 }

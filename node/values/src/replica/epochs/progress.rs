@@ -61,7 +61,7 @@ impl<W> Epochs<W> {
         }
         let words = self.view.owned.group(group.into()).iter().zip(stored.serving.group(group.into()));
         let unserved: SmallVec<[u64; 4]> = words.map(|(owned, served)| owned & !served).collect();
-        numbers(&unserved).any(|cell| waits(stored.config.layout.place_of(group.into(), cell)))
+        numbers(&unserved).any(|cell| waits(stored.config.layout.start_of_cell(group.into(), cell)))
     }
 
     /// Whether the entries at a key hash are left over from before the settled epoch.
@@ -147,8 +147,8 @@ impl<W> Epochs<W> {
 
     /// The groups that the owners still have to stamp, summed over the owners.
     pub(crate) fn unstamped_groups(&self) -> usize {
-        let unfinished = (0..self.count_owners()).filter(|place| !self.claims.finished.contains(place));
-        unfinished.map(|place| usize::from(*self.claims.claimed_by.get(&place).unwrap_or(&GROUPS))).sum()
+        let unfinished = (0..self.count_owners()).filter(|link_index| !self.claims.finished.contains(link_index));
+        unfinished.map(|link_index| usize::from(*self.claims.claimed_by.get(&link_index).unwrap_or(&GROUPS))).sum()
     }
 
     pub(crate) fn progress(&self) -> Progress {

@@ -26,7 +26,7 @@ use crate::replica::transfer::Priority;
 /// A frame while its messages take effect.
 struct Frame {
     now: Instant,
-    /// The place of its link.
+    /// The index of its link.
     from: usize,
     /// What the sender's clock shows now, at least.
     clock: Duration,
@@ -64,33 +64,33 @@ impl<W> Epochs<W> {
         stored.clock.hear(now, segment.time);
         let lease = self.leases.entry(from.life).or_default();
         *lease = (now + leases::bond(segment.lease)).max(*lease);
-        let place = self.links.place_of(from);
-        self.links.resume(place);
-        self.links[place].lineage.was_heard = true;
-        self.links[place].inbound.handle_segment(&segment);
-        while let Some(bytes) = self.links[place].inbound.poll_frame() {
-            let frame = Frame { now, from: place, clock, receives: Default::default(), fetched: Vec::new() };
+        let link_index = self.links.index_of(from);
+        self.links.resume(link_index);
+        self.links[link_index].lineage.was_heard = true;
+        self.links[link_index].inbound.handle_segment(&segment);
+        while let Some(bytes) = self.links[link_index].inbound.poll_frame() {
+            let frame = Frame { now, from: link_index, clock, receives: Default::default(), fetched: Vec::new() };
             if self.apply_frame(stored, frame, &bytes).is_err() {
                 // The stream has a hole now, so nothing more of it may be confirmed.
-                self.links[place].inbound = Inbound::default();
+                self.links[link_index].inbound = Inbound::default();
                 return None;
             }
         }
         self.assert_invariants(stored);
-        let Inbound { next, last_step: step, .. } = self.links[place].inbound;
+        let Inbound { next, last_step: step, .. } = self.links[link_index].inbound;
         let one_more = Room { entries: 1, bytes: 0 };
         let entries = &stored.entries;
         let level = if stored.makes_room() { Level::HalfReserve } else { Level::Clients };
         let is_full = !entries.fits_limits(one_more, Level::WholeReserve) || !entries.fits_budget(one_more, level);
         let confirms = stored.durability.may_confirm(step);
-        let saved_before = self.links[place].inbound.follow_disk(&stored.durability);
+        let saved_before = self.links[link_index].inbound.follow_disk(&stored.durability);
         Some(Receipt { time: stored.time(now), next, confirms, is_full, step, saved_before })
     }
 
     /// A receipt for only the saved segments, in place of one that has waited for the disk in vain. Under steady writes,
     /// a slow disk never has the latest ones. `None` unless a later receipt will tell the sender what has arrived.
     pub(crate) fn partial_receipt(&self, from: Instance, receipt: Receipt) -> Option<Receipt> {
-        let link = self.links.places().map(|place| &self.links[place]).find(|link| link.process == from)?;
+        let link = self.links.indices().map(|link_index| &self.links[link_index]).find(|link| link.process == from)?;
         (link.inbound.next > receipt.next).then_some(Receipt { next: receipt.saved_before, confirms: true, ..receipt })
     }
 

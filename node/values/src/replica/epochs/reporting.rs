@@ -25,15 +25,15 @@ impl<W> Epochs<W> {
         self.report_positions(stored);
         let report = self.own_report(now, stored);
         let orphans = Vec::from_iter(self.waiters.orphans().map(|(arc, position)| (self.owner_of(arc), arc, position)));
-        let own_place = self.own_place();
-        for place in 0..self.chosen.present.owners.len() {
-            let of_owner = orphans.iter().filter(|(owner, ..)| *owner == Some(self.links[place].process.node));
+        let own_index = self.own_index();
+        for link_index in 0..self.chosen.present.owners.len() {
+            let of_owner = orphans.iter().filter(|(owner, ..)| *owner == Some(self.links[link_index].process.node));
             let report =
                 Report { orphans: of_owner.map(|(_, arc, position)| (*arc, *position)).collect(), ..report.clone() };
-            if Some(place) == own_place {
-                self.claims.add_report(now, place, report);
+            if Some(link_index) == own_index {
+                self.claims.add_report(now, link_index, report);
             } else {
-                self.links.send(place, &Message::Report(report));
+                self.links.send(link_index, &Message::Report(report));
             }
         }
     }
@@ -45,10 +45,10 @@ impl<W> Epochs<W> {
             let used = self.positions.used(&stored.entries, group);
             let own = self.claims.open.get(&group).map(|claim| claim.arcs.clone()).unwrap_or_default();
             for held in self.positions.group(group) {
-                for (place, arcs) in self.split_by_owner(group, &held.arcs.without(&own)) {
+                for (link_index, arcs) in self.split_by_owner(group, &held.arcs.without(&own)) {
                     let used = used.among(&arcs);
                     let bundle = Bundle::new(arcs, held.position);
-                    self.links.send(place.into(), &Message::Have { group, used, bundle });
+                    self.links.send(link_index.into(), &Message::Have { group, used, bundle });
                 }
             }
         }
@@ -99,27 +99,33 @@ impl<W> Epochs<W> {
 
     /// Sends owners what they have fetched of a group.
     pub(super) fn hand_over(&mut self, stored: &Stored<W>, group: u16, demand: &Demand) {
-        for (place, Bundle { arcs, position, .. }) in self.claims.fetched_by_others.remove(&group).unwrap_or_default() {
+        for (link_index, Bundle { arcs, position, .. }) in
+            self.claims.fetched_by_others.remove(&group).unwrap_or_default()
+        {
             // The owner may have got them elsewhere, and have stamped them.
             let arcs = arcs.among(&self.positions.arcs_where(group, |held| held == position));
-            let Supply { inline, postponed } = self.supply(stored, place, group, &arcs, demand);
+            let Supply { inline, postponed } = self.supply(stored, link_index, group, &arcs, demand);
             if !inline.is_empty() {
-                self.links.send(place, &Message::Fetched(group, Bundle::new(inline.clone(), position)));
-                self.send_entries(stored, place, group, &inline);
+                self.links.send(link_index, &Message::Fetched(group, Bundle::new(inline.clone(), position)));
+                self.send_entries(stored, link_index, group, &inline);
             }
             if !postponed.is_empty() {
-                self.claims.fetched_by_others.entry(group).or_default().push((place, Bundle::new(postponed, position)));
+                self.claims
+                    .fetched_by_others
+                    .entry(group)
+                    .or_default()
+                    .push((link_index, Bundle::new(postponed, position)));
             }
         }
     }
 
-    pub(super) fn send_entries(&mut self, stored: &Stored<W>, place: usize, group: u16, arcs: &Arcs) {
+    pub(super) fn send_entries(&mut self, stored: &Stored<W>, link_index: usize, group: u16, arcs: &Arcs) {
         if arcs.is_empty() {
             return;
         }
         for entry in stored.entries.group(group.into()) {
-            if arcs.has(self.positions.arc_of(entry.place()).number) {
-                self.links.send(place, &Message::Entry(Item::with_deadline(entry, &entry.whole())));
+            if arcs.has(self.positions.arc_of(entry.key_hash()).number) {
+                self.links.send(link_index, &Message::Entry(Item::with_deadline(entry, &entry.whole())));
             }
         }
     }

@@ -11,7 +11,7 @@ use crate::replica::stored::entries::COPIES_MAX;
 use crate::replica::stored::positions::Holders;
 
 impl<W> Epochs<W> {
-    /// By the place of their present owner. Empty if the ring has no owners.
+    /// By the index of their present owner. Empty if the ring has no owners.
     pub(super) fn split_by_owner(&self, group: u16, arcs: &Arcs) -> Vec<(u16, Arcs)> {
         let division = self.positions.scheme.division;
         let ring = &*self.chosen.ring;
@@ -49,9 +49,9 @@ fn split_by_holders(ring: &Ring, copies: u8, group: u16, arcs: &Arcs) -> Vec<(Ho
 struct PackedHolders([u16; COPIES_MAX]);
 
 impl PackedHolders {
-    /// From the places of the first owners of an arc.
+    /// From the indices of the first owners of an arc.
     fn of(owners: &[u16]) -> Self {
-        let holder = |rank: usize| owners.get(rank).map_or(0, |place| place + 1);
+        let holder = |rank: usize| owners.get(rank).map_or(0, |link_index| link_index + 1);
         Self([holder(1).min(holder(2)), holder(1).max(holder(2))])
     }
 

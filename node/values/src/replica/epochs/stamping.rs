@@ -30,14 +30,14 @@ impl<W> Epochs<W> {
         let has_entries = !stored.entries.group(group.into()).is_empty();
         for (holders, arcs) in self.split_by_holders(group, &proven) {
             // Their reports say what they lack.
-            if !places(holders).all(|place| self.claims.witnesses.contains(&place)) {
+            if !link_indices(holders).all(|link_index| self.claims.witnesses.contains(&link_index)) {
                 continue;
             }
             self.drop_partial(stored, group, &arcs);
             let mut ready = arcs.clone();
-            for place in places(holders).filter(|_| has_entries) {
-                let lacked = arcs.without(&self.kept_by(place, group, &claim.offers));
-                ready.remove(&self.supply_holder(stored, place, group, &lacked, demand));
+            for link_index in link_indices(holders).filter(|_| has_entries) {
+                let lacked = arcs.without(&self.kept_by(link_index, group, &claim.offers));
+                ready.remove(&self.supply_holder(stored, link_index, group, &lacked, demand));
             }
             if ready == arcs || !ready.among(&demand.awaited).is_empty() {
                 self.stamp(now, stored, group, &ready, holders, &claim.offers);
@@ -124,9 +124,9 @@ impl<W> Epochs<W> {
     }
 
     /// The arcs of a group at which a holder has this store's position.
-    fn kept_by(&self, place: usize, group: u16, offers: &[Offer]) -> Arcs {
+    fn kept_by(&self, link_index: usize, group: u16, offers: &[Offer]) -> Arcs {
         let mut kept = Arcs::default();
-        for offer in offers.iter().filter(|offer| offer.from == place && offer.position.is_stamped()) {
+        for offer in offers.iter().filter(|offer| offer.from == link_index && offer.position.is_stamped()) {
             kept.add(&offer.arcs.among(&self.positions.arcs_where(group, |held| held == offer.position)));
         }
         kept
@@ -143,12 +143,12 @@ impl<W> Epochs<W> {
         offers: &[Offer],
     ) {
         let step = stored.durability.next_step();
-        for place in places(holders) {
-            let kept = self.kept_by(place, group, offers).among(arcs);
+        for link_index in link_indices(holders) {
+            let kept = self.kept_by(link_index, group, offers).among(arcs);
             let lacking = arcs.without(&kept);
-            self.links.send(place, &Message::Stamp { group, arcs: arcs.clone(), kept });
-            self.links[place].outbound.note_step(step);
-            self.send_entries(stored, place, group, &lacking);
+            self.links.send(link_index, &Message::Stamp { group, arcs: arcs.clone(), kept });
+            self.links[link_index].outbound.note_step(step);
+            self.send_entries(stored, link_index, group, &lacking);
         }
         let orphans = self.orphans_in(group, arcs);
         let position = Position { stamp: self.epoch(), count: 0 };
@@ -176,6 +176,6 @@ impl<W> Epochs<W> {
     }
 }
 
-pub(super) fn places(holders: Holders) -> impl Iterator<Item = usize> {
+pub(super) fn link_indices(holders: Holders) -> impl Iterator<Item = usize> {
     holders.into_iter().flatten().map(usize::from)
 }

@@ -68,7 +68,7 @@ impl<W> Epochs<W> {
     pub(super) fn supply(
         &mut self,
         stored: &Stored<W>,
-        place: usize,
+        link_index: usize,
         group: u16,
         arcs: &Arcs,
         demand: &Demand,
@@ -79,7 +79,7 @@ impl<W> Epochs<W> {
         let is_divided = bytes_in(&used) > UNDIVIDED_BYTES_MAX;
         let postponed = if is_divided && !demand.has_turn { used.without(&demand.awaited) } else { Arcs::default() };
         let mut inline = arcs.without(&postponed);
-        if used.is_empty() || !self.view.has_transfers(self.links[place].process) {
+        if used.is_empty() || !self.view.has_transfers(self.links[link_index].process) {
             return Supply { inline, postponed };
         }
         let parts = used.without(&postponed).split_by(|number| {
@@ -92,7 +92,7 @@ impl<W> Epochs<W> {
             // Unstamped entries are merged, so no position could say that the other store has them.
             if position.is_stamped() && bytes_in(&part) > inline_bytes_max {
                 inline.remove(&part);
-                self.send_manifest(stored, place, group, Bundle::new(part, position), is_awaited);
+                self.send_manifest(stored, link_index, group, Bundle::new(part, position), is_awaited);
             }
         }
         Supply { inline, postponed }
@@ -102,14 +102,14 @@ impl<W> Epochs<W> {
     pub(super) fn supply_holder(
         &mut self,
         stored: &Stored<W>,
-        place: usize,
+        link_index: usize,
         group: u16,
         lacked: &Arcs,
         demand: &Demand,
     ) -> Arcs {
-        let on_their_way = self.links[place].manifests.arcs(group).among(lacked);
-        self.hurry(place, group, on_their_way.among(&demand.awaited));
-        lacked.without(&self.supply(stored, place, group, &lacked.without(&on_their_way), demand).inline)
+        let on_their_way = self.links[link_index].manifests.arcs(group).among(lacked);
+        self.hurry(link_index, group, on_their_way.among(&demand.awaited));
+        lacked.without(&self.supply(stored, link_index, group, &lacked.without(&on_their_way), demand).inline)
     }
 
     /// The bytes of each of these arcs that has entries.
@@ -119,7 +119,7 @@ impl<W> Epochs<W> {
             return sizes;
         }
         for entry in stored.entries.group(group.into()) {
-            let number = self.positions.arc_of(entry.place()).number;
+            let number = self.positions.arc_of(entry.key_hash()).number;
             if arcs.has(number) {
                 *sizes.entry(number).or_default() += bytes_of(entry);
             }
@@ -127,23 +127,24 @@ impl<W> Epochs<W> {
         sizes
     }
 
-    fn send_manifest(&mut self, stored: &Stored<W>, place: usize, group: u16, bundle: Bundle, is_awaited: bool) {
-        let key_hashes = stored.entries.group(group.into()).iter().map(|entry| entry.place());
+    fn send_manifest(&mut self, stored: &Stored<W>, link_index: usize, group: u16, bundle: Bundle, is_awaited: bool) {
+        let key_hashes = stored.entries.group(group.into()).iter().map(|entry| entry.key_hash());
         let in_bundle = key_hashes.filter(|key_hash| bundle.arcs.has(self.positions.arc_of(*key_hash).number));
         let manifest =
             self.transfers.manifest(stored, group, in_bundle.map(|key_hash| stored.cell(key_hash)).collect());
-        let number = self.links[place].manifests.add(group, bundle.clone(), manifest.bytes);
-        self.links.send(place, &Message::Manifest { number, bundle, is_awaited, manifest });
+        let number = self.links[link_index].manifests.add(group, bundle.clone(), manifest.bytes);
+        self.links.send(link_index, &Message::Manifest { number, bundle, is_awaited, manifest });
     }
 
     /// Calls wait for arcs that move between this store and another one, in either direction.
-    pub(super) fn hurry(&mut self, place: usize, group: u16, arcs: Arcs) {
+    pub(super) fn hurry(&mut self, link_index: usize, group: u16, arcs: Arcs) {
         if arcs.is_empty() {
             return;
         }
         self.hurry_pulls(group, &arcs);
-        let has_transfers = self.view.has_transfers(self.links[place].process);
-        self.links.send(place, &if has_transfers { Message::HurryArcs(group, arcs) } else { Message::Hurry(group) });
+        let has_transfers = self.view.has_transfers(self.links[link_index].process);
+        self.links
+            .send(link_index, &if has_transfers { Message::HurryArcs(group, arcs) } else { Message::Hurry(group) });
     }
 
     /// Another store has answered a manifest. After a failure, the claim makes a new one.

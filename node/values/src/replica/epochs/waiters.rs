@@ -11,7 +11,7 @@ use swimring_ring::KeyHash;
 
 use super::Epochs;
 use super::message::Message;
-use super::stamping::places;
+use super::stamping::link_indices;
 use crate::replica::stored::Stored;
 use crate::replica::stored::arcs::{ArcId, Arcs};
 use crate::replica::stored::durability::Step;
@@ -23,7 +23,7 @@ const WAITS_FOR: Duration = Duration::from_secs(30);
 
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Obstacle {
-    /// The place of its link.
+    /// The index of its link.
     Holder(usize),
     Disk,
     /// A value has asked for more copies than the epoch has.
@@ -196,14 +196,14 @@ impl<W> Epochs<W> {
             return Some(Obstacle::NextEpoch);
         }
         let mut obstacle = (!stored.durability.may_confirm(need.step)).then_some(Obstacle::Disk);
-        for place in places(need.holders) {
-            let link = &self.links[place];
+        for link_index in link_indices(need.holders) {
+            let link = &self.links[link_index];
             let lease = link.lease.filter(|lease| need.arrived < lease.ends());
             if lease.is_none() || !link.outbound.has_confirmed(need.step) {
-                obstacle = Some(Obstacle::Holder(place));
+                obstacle = Some(Obstacle::Holder(link_index));
             }
             if lease.is_none_or(|lease| lease.is_half_over_at(need.arrived)) {
-                self.links.ask_for_receipt(place);
+                self.links.ask_for_receipt(link_index);
             }
         }
         obstacle
@@ -233,8 +233,8 @@ impl<W> Epochs<W> {
             Party::Caller(caller) => stored.released.push(caller),
             Party::Predecessor(to, position) if to == self.me => self.note_went_on(now, stored, arc, position),
             Party::Predecessor(to, position) => {
-                let place = self.links.place_of(to);
-                self.links.send(place, &Message::WentOn(arc, position));
+                let link_index = self.links.index_of(to);
+                self.links.send(link_index, &Message::WentOn(arc, position));
                 self.waiters.outcomes.push(Outcome { to, arc, position, decided: now });
             }
         }
@@ -243,8 +243,8 @@ impl<W> Epochs<W> {
     pub(super) fn repeat_outcomes(&mut self, now: Instant) {
         self.waiters.outcomes.retain(|outcome| now < outcome.decided + WAITS_FOR);
         for outcome in &self.waiters.outcomes {
-            let place = self.links.place_of(outcome.to);
-            self.links.send(place, &Message::WentOn(outcome.arc, outcome.position));
+            let link_index = self.links.index_of(outcome.to);
+            self.links.send(link_index, &Message::WentOn(outcome.arc, outcome.position));
         }
     }
 

@@ -8,7 +8,7 @@ use swimring_ring::KeyHash;
 use super::Epochs;
 use super::frame::Target;
 use super::message::Message;
-use super::stamping::places;
+use super::stamping::link_indices;
 use crate::replica::stored::Stored;
 use crate::replica::stored::encoding::Item;
 use crate::replica::stored::entries::{Change, Entry, KeyValue, SectionId, deletion_ends};
@@ -31,37 +31,42 @@ impl<W> Epochs<W> {
         let entry = stored.entries.get_by_number(arc.group.into(), key).expect("it has just been written");
         self.wanted_copies = self.wanted_copies.max(entry.demanded_copies());
         self.waiters.needed_copies = self.waiters.needed_copies.max(entry.copies().min(self.wanted_copies));
-        let take_patches = || places(bundle.holders).all(|place| self.view.takes_patches(self.links[place].process));
+        let take_patches =
+            || link_indices(bundle.holders).all(|link_index| self.view.takes_patches(self.links[link_index].process));
         let edits = edits.filter(|edits| !patch::is_patch(edits) || take_patches());
         let value = edits.map_or_else(|| entry.whole(), Cow::from);
         let write = Message::Write { count, is_edit: edits.is_some(), item: Item::with_deadline(entry, &value) };
-        for place in places(bundle.holders) {
-            self.links.send_write(place, Target { arc, key }, &write);
-            self.links[place].outbound.note_step(bundle.changed_in);
+        for link_index in link_indices(bundle.holders) {
+            self.links.send_write(link_index, Target { arc, key }, &write);
+            self.links[link_index].outbound.note_step(bundle.changed_in);
         }
     }
 
-    /// The places of the other holders of a key that this node serves.
-    fn places_of_holders(&self, key_hash: KeyHash) -> impl Iterator<Item = usize> {
-        self.positions.bundle(self.positions.arc_of(key_hash)).into_iter().flat_map(|bundle| places(bundle.holders))
+    /// The indices of the other holders of a key that this node serves.
+    fn links_of_holders(&self, key_hash: KeyHash) -> impl Iterator<Item = usize> {
+        self.positions
+            .bundle(self.positions.arc_of(key_hash))
+            .into_iter()
+            .flat_map(|bundle| link_indices(bundle.holders))
     }
 
     pub(crate) fn is_held_by(&self, key_hash: KeyHash, node: NodeId) -> bool {
-        self.places_of_holders(key_hash).any(|place| self.links[place].process.node == node)
+        self.links_of_holders(key_hash).any(|link_index| self.links[link_index].process.node == node)
     }
 
     pub(crate) fn full_holders(&self, key_hash: KeyHash) -> impl Iterator<Item = NodeId> {
-        let full = self.places_of_holders(key_hash).filter(|place| self.links[*place].is_full);
-        full.map(|place| self.links[place].process.node)
+        let full = self.links_of_holders(key_hash).filter(|link_index| self.links[*link_index].is_full);
+        full.map(|link_index| self.links[link_index].process.node)
     }
 
     pub(crate) fn has_long_backlog(&self, key_hash: KeyHash) -> bool {
-        self.places_of_holders(key_hash).any(|place| self.links[place].outbound.backlog_bytes() >= BACKLOG_BYTES_MAX)
+        self.links_of_holders(key_hash)
+            .any(|link_index| self.links[link_index].outbound.backlog_bytes() >= BACKLOG_BYTES_MAX)
     }
 
     /// The bytes that holders still have to get.
     pub(crate) fn backlog_bytes(&self) -> usize {
-        self.links.places().map(|place| self.links[place].outbound.backlog_bytes()).sum()
+        self.links.indices().map(|link_index| self.links[link_index].outbound.backlog_bytes()).sum()
     }
 
     /// Removes some expired entries. Returns false if there are none.
@@ -83,7 +88,7 @@ impl<W> Epochs<W> {
         let has_room = stored.entries.has_room_for_tombstones();
         let expires = Some(if has_room { deletion_ends(now) } else { now });
         let tombstone = |entry: &Entry| Change {
-            place: entry.place(),
+            place: entry.key_hash(),
             content: KeyValue::new(entry.content().key(), b""),
             version: entry.version(),
             expires,
@@ -92,7 +97,7 @@ impl<W> Epochs<W> {
             is_deleted: true,
         };
         let has_expired =
-            |entry: &&Entry| !entry.is_deleted() && !entry.is_live(now) && stored.serving.has(entry.place());
+            |entry: &&Entry| !entry.is_deleted() && !entry.is_live(now) && stored.serving.has(entry.key_hash());
         let tombstones: Vec<Change> =
             stored.entries.section(section).iter().filter(has_expired).map(tombstone).collect();
         for tombstone in tombstones {

@@ -218,10 +218,10 @@ impl<W> Moving<W> {
                 self.claims.last_number += 1;
                 claim.number = self.claims.last_number;
                 // Other owners may have told the holders to drop their copies.
-                for entry in stored.entries.group_mut(group).iter_mut().filter(|entry| owned.has(entry.place())) {
+                for entry in stored.entries.group_mut(group).iter_mut().filter(|entry| owned.has(entry.key_hash())) {
                     entry.forget_all();
                 }
-                let key_hashes = || numbers(&claim.cells).map(|cell| self.config.layout.place_of(group, cell));
+                let key_hashes = || numbers(&claim.cells).map(|cell| self.config.layout.start_of_cell(group, cell));
                 claim.last =
                     before.map(|before| key_hashes().filter_map(|key_hash| before.owner(key_hash).ok()).collect());
             }
@@ -361,7 +361,7 @@ impl<W> Moving<W> {
             }
             let index = usize::from(*group);
             let served = give_up(&mut stored.serving, index, &view.owned, |cell| {
-                is_theirs(self.config.layout.place_of(index, cell))
+                is_theirs(self.config.layout.start_of_cell(index, cell))
             });
             if !served.is_empty() {
                 // Once the claimant has them, this node may drop them.
@@ -376,13 +376,13 @@ impl<W> Moving<W> {
                 held.push(HeldGroup::empty(*group));
                 continue;
             }
-            let entries = stored.entries.group(index).iter().filter(|entry| is_theirs(entry.place()));
+            let entries = stored.entries.group(index).iter().filter(|entry| is_theirs(entry.key_hash()));
             let mut entries: Vec<&Entry> =
                 entries.filter(|entry| after.is_none_or(|after| position(entry) > after)).collect();
             if view.has_transfers(from) && entries.iter().map(|entry| bytes_of(entry)).sum::<usize>() > INLINE_BYTES_MAX
             {
                 named_entries += entries.len();
-                let cells = entries.drain(..).map(|entry| stored.cell(entry.place())).collect();
+                let cells = entries.drain(..).map(|entry| stored.cell(entry.key_hash())).collect();
                 let manifest = self.transfers.manifest(stored, *group, cells);
                 named_bytes += manifest.bytes;
                 manifests.push(manifest);
@@ -431,7 +431,7 @@ impl<W> Moving<W> {
         let layout = self.config.layout;
         for group in 0..layout.groups() {
             let is_theirs =
-                |cell| view.ring.owner(layout.place_of(group, cell)).is_ok_and(|owner| nodes.contains(&owner));
+                |cell| view.ring.owner(layout.start_of_cell(group, cell)).is_ok_and(|owner| nodes.contains(&owner));
             give_up(&mut stored.serving, group, &view.owned, is_theirs);
         }
     }
@@ -497,7 +497,7 @@ impl<W> Moving<W> {
 }
 
 fn position(entry: &Entry) -> Cursor {
-    (entry.place().0, entry.version())
+    (entry.key_hash().0, entry.version())
 }
 
 /// Stops serving the cells of a group that this node no longer owns and for which `is_theirs` holds. Returns their numbers.

@@ -135,7 +135,7 @@ impl<W> Moving<W> {
                 small.push(group);
                 continue;
             }
-            let cells = lacked.iter().map(|entry| stored.cell(entry.place())).collect();
+            let cells = lacked.iter().map(|entry| stored.cell(entry.key_hash())).collect();
             let manifest = self.transfers.manifest(stored, group, cells);
             let in_unit = |entry: &&Entry| (manifest.scope.unit_of(entry), Named::of(stored, entry).version);
             sent.compared.push(lacked.iter().map(in_unit).collect());
@@ -223,7 +223,8 @@ impl<W> Moving<W> {
         let mut findings = Vec::new();
         for manifest in manifests {
             let scope = &manifest.scope;
-            let is_theirs = |cell| self.owner(self.config.layout.place_of(scope.group.into(), cell)) == Some(from.node);
+            let is_theirs =
+                |cell| self.owner(self.config.layout.start_of_cell(scope.group.into(), cell)) == Some(from.node);
             let finding = match sender {
                 Some(sender) if scope.is_valid(stored) && scope.cells.iter().all(is_theirs) => {
                     let holder = sender.counts.then_some(sender.peer);
@@ -277,7 +278,7 @@ impl<W> Moving<W> {
     fn compare_whole_families(&mut self, now: Instant, stored: &mut Stored<W>, manifest: &Manifest) -> Comparison {
         let scope = &manifest.scope;
         self.transfers.staging.retain(scope.group, |staged| {
-            let held = stored.entries.find(staged.place(), staged.content().key());
+            let held = stored.entries.find(staged.key_hash(), staged.content().key());
             !scope.covers(stored, staged) || held.is_none_or(|held| held.version() < staged.version())
         });
         loop {

@@ -181,7 +181,7 @@ impl<W> Moving<W> {
             let Some(copy) = sent.entries.get(report.number as usize) else { continue };
             let theirs = Rival { holder: Some(sent.peer), version: report.version };
             if let Some(entry) = stored.entries.get_by_number(copy.group.into(), copy.key) {
-                self.note_conflict(now, stored, entry.place(), copy.key, theirs);
+                self.note_conflict(now, stored, entry.key_hash(), copy.key, theirs);
             }
         }
     }

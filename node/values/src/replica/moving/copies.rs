@@ -433,7 +433,7 @@ impl<W> Moving<W> {
         }
         let has_third_owner = |entry: &Entry| {
             entry.copies() > 1
-                && self.owner(entry.place()).is_some_and(|owner| owner != self.config.me && owner != node)
+                && self.owner(entry.key_hash()).is_some_and(|owner| owner != self.config.me && owner != node)
         };
         let is_handover = self.peers[&node].has_transfers && items.entries_from(0).any(has_third_owner);
         let ring = self.view.as_ref().filter(|_| is_handover).map(|view| view.ring.digest());
@@ -452,8 +452,8 @@ impl<W> Moving<W> {
     /// Whether the holders have confirmed a change while its spare copy was queued. With its siblings, that could fill a busy link.
     fn is_needless_spare(&self, stored: &Stored<W>, node: NodeId, change: &VersionRef) -> bool {
         let is_spare = |entry: &Entry| {
-            stored.access(entry.place()) == Access::Served
-                && !self.holders(entry.place(), entry.copies()).contains(&node)
+            stored.access(entry.key_hash()) == Access::Served
+                && !self.holders(entry.key_hash(), entry.copies()).contains(&node)
         };
         !self.awaited.has(change.key)
             && stored.entries.get_by_number(change.group.into(), change.key).is_some_and(is_spare)
@@ -477,7 +477,7 @@ impl<W> Moving<W> {
         for entry in siblings.iter().copied() {
             let key = stored.entries.key_number(entry.content().key());
             peer.sent.insert(key, entry.version());
-            sent.entries.push(VersionRef { group: stored.group(entry.place()), key, version: entry.version() });
+            sent.entries.push(VersionRef { group: stored.group(entry.key_hash()), key, version: entry.version() });
             items.push(entry, None);
         }
         siblings.into_iter().map(bytes_of).sum()
@@ -523,8 +523,9 @@ impl<W> Moving<W> {
     /// The entries of a group that a holder lacks, and that are not on their way to it.
     pub(super) fn entries_to_repair<'a>(&self, stored: &'a Stored<W>, peer: &Peer, group: u16) -> Vec<&'a Entry> {
         let is_lacked = |entry: &&Entry| {
-            let lacks = entry.copies() > 0 && !entry.is_at(peer.id) && stored.access(entry.place()) == Access::Served;
-            lacks && self.holders(entry.place(), entry.copies()).contains(&peer.process.node)
+            let lacks =
+                entry.copies() > 0 && !entry.is_at(peer.id) && stored.access(entry.key_hash()) == Access::Served;
+            lacks && self.holders(entry.key_hash(), entry.copies()).contains(&peer.process.node)
         };
         let is_in_flight =
             |entry: &&Entry| peer.sent.get(&stored.entries.key_number(entry.content().key())) == Some(&entry.version());
@@ -669,7 +670,7 @@ impl<W> Moving<W> {
 
     /// Whether a node that has an entry of this owner, and is no holder, still has to keep it.
     pub(super) fn replication_for(&self, stored: &Stored<W>, keeper: NodeId, entry: &Entry) -> Replication {
-        let holders = self.holders(entry.place(), entry.copies());
+        let holders = self.holders(entry.key_hash(), entry.copies());
         let holders = holders.iter().map(|node| &self.peers[node]);
         let mut lacking = holders.filter(|holder| !entry.is_at(holder.id)).peekable();
         if lacking.peek().is_none() {
@@ -705,7 +706,7 @@ impl<W> Moving<W> {
                 self.spread(now, entry.key, Some(sent.to));
                 continue;
             }
-            let held = stored.entries.get_by_number(entry.group.into(), entry.key).map(|held| held.place());
+            let held = stored.entries.get_by_number(entry.group.into(), entry.key).map(|held| held.key_hash());
             if held.is_some_and(|key_hash| {
                 stored.access(key_hash) == Access::Elsewhere && self.owner(key_hash) == Some(sent.to)
             }) {

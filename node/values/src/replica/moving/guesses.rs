@@ -122,12 +122,12 @@ impl<W> Moving<W> {
     /// Makes those guesses of a group real whose gaps have closed. Until the barrier is passed, later versions of them may still arrive.
     pub(super) fn confirm_guesses(&mut self, stored: &mut Stored<W>, group: u16) {
         let is_served_guess = |entry: &&Entry| {
-            is_guess(entry.version()) && !entry.is_deleted() && stored.access(entry.place()) == Access::Served
+            is_guess(entry.version()) && !entry.is_deleted() && stored.access(entry.key_hash()) == Access::Served
         };
         let mut confirmed = Vec::new();
         let mut has_others = false;
         for entry in stored.entries.group(group.into()).iter().filter(is_served_guess) {
-            if !self.barrier.is_passed() || self.outages.gaps().cover(entry.place(), entry.copies()) {
+            if !self.barrier.is_passed() || self.outages.gaps().cover(entry.key_hash(), entry.copies()) {
                 has_others = true;
             } else if !self.has_real_sibling(stored, entry) {
                 confirmed.push((stored.entries.key_number(entry.content().key()), written_at(entry.version())));
@@ -148,7 +148,10 @@ impl<W> Moving<W> {
         let mut key = guess.content().key().to_vec();
         let Some(first) = key.first_mut() else { return false };
         *first ^= entity::MARK;
-        stored.entries.find(guess.place(), &key).is_some_and(|other| !other.is_deleted() && !is_guess(other.version()))
+        stored
+            .entries
+            .find(guess.key_hash(), &key)
+            .is_some_and(|other| !other.is_deleted() && !is_guess(other.version()))
     }
 
     /// Looks at all guesses again, because gaps may have closed.

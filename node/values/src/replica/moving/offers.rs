@@ -76,7 +76,7 @@ impl<W> Moving<W> {
         let mut offers = OrderedSet::new();
         let mut has_unable_owner = false;
         for entry in stored.entries.group(group.into()) {
-            let key_hash = entry.place();
+            let key_hash = entry.key_hash();
             let copies = entry.copies();
             let access = stored.access(key_hash);
             if access == Access::Served {
@@ -126,7 +126,7 @@ impl<W> Moving<W> {
         let Some(view) = &self.view else { return };
         let peers = &self.peers;
         let is_unable = |owner: NodeId| peers.get(&owner).is_some_and(|peer| !peer.is_able);
-        stored.entries.retain(group.into(), |entry| !view.ring.owner(entry.place()).is_ok_and(is_unable));
+        stored.entries.retain(group.into(), |entry| !view.ring.owner(entry.key_hash()).is_ok_and(is_unable));
     }
 
     pub(super) fn offer_request(&mut self, now: Instant, stored: &Stored<W>, node: NodeId) -> Option<(Sent, Vec<u8>)> {
@@ -148,9 +148,9 @@ impl<W> Moving<W> {
             && let Some(group) = groups.pop_first()
         {
             for entry in
-                stored.entries.group(group.into()).iter().filter(|entry| self.owner(entry.place()) == Some(node))
+                stored.entries.group(group.into()).iter().filter(|entry| self.owner(entry.key_hash()) == Some(node))
             {
-                let key_hash = entry.place();
+                let key_hash = entry.key_hash();
                 let version = entry.version();
                 let holders = self.holders(key_hash, entry.copies());
                 let key = stored.entries.key_number(entry.content().key());
@@ -204,7 +204,8 @@ impl<W> Moving<W> {
             if last_group.replace(group) != Some(group) {
                 let entries = stored.entries.group(group.into()).iter();
                 let number = |key: &[u8]| stored.entries.key_number(key);
-                held = entries.map(|entry| ((entry.place(), entry.version()), number(entry.content().key()))).collect();
+                held =
+                    entries.map(|entry| ((entry.key_hash(), entry.version()), number(entry.content().key()))).collect();
                 let sent = &self.peers[&from.node].sent;
                 let keys = held.values().filter(|key| sent.contains_key(*key));
                 in_flight =
@@ -279,7 +280,7 @@ impl<W> Moving<W> {
                     let entry = entry.filter(|entry| entry.version() == offered.version);
                     let kept = entry.map(|entry| {
                         entry.forget_all();
-                        (entry.place(), entry.copies())
+                        (entry.key_hash(), entry.copies())
                     });
                     if *verdict == Verdict::Drop {
                         self.note_replicated(*offered);

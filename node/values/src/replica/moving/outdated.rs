@@ -64,7 +64,7 @@ impl<W> Moving<W> {
             && !winner.is_some_and(is_successor)
         {
             self.outdated.0.remove(&key);
-            self.conflicts.count(now, held.place(), key);
+            self.conflicts.count(now, held.key_hash(), key);
         }
     }
 }

@@ -66,8 +66,8 @@ impl<W> Moving<W> {
             let entries = stored.entries.group(*group);
             looked_at += entries.len();
             for entry in entries.iter().filter(|entry| !entry.is_deleted()) {
-                if self.owner(entry.place()) == Some(self.config.me) {
-                    let holders = self.holders(entry.place(), entry.copies());
+                if self.owner(entry.key_hash()) == Some(self.config.me) {
+                    let holders = self.holders(entry.key_hash(), entry.copies());
                     missing += holders.iter().filter(|node| !entry.is_at(self.peers[*node].id)).count();
                 }
             }

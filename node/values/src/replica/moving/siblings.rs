@@ -46,7 +46,7 @@ pub(super) struct Family {
 
 impl Family {
     pub(super) fn of(entry: &Entry) -> Self {
-        Self { key_hash: entry.place(), copies: entry.copies() }
+        Self { key_hash: entry.key_hash(), copies: entry.copies() }
     }
 }
 
@@ -102,16 +102,16 @@ impl<W> Moving<W> {
         room: usize,
     ) -> Vec<&'a Entry> {
         let peer = &self.peers[&node];
-        let Some(group) = changed.first().map(|entry| stored.group(entry.place())) else { return Vec::new() };
+        let Some(group) = changed.first().map(|entry| stored.group(entry.key_hash())) else { return Vec::new() };
         let may_be_behind =
             self.checks.is_pending(group) || peer.repairs.contains(&group) || peer.in_flight(Kind::Repair) > 0;
-        let is_spare = |entry: &&Entry| !self.holders(entry.place(), entry.copies()).contains(&node);
+        let is_spare = |entry: &&Entry| !self.holders(entry.key_hash(), entry.copies()).contains(&node);
         // It lacks none then, so ordinary writes do not pay for the search.
         if !may_be_behind && !changed.iter().any(is_spare) {
             return Vec::new();
         }
         let lacked = stored.entries.unknown_at(group.into(), peer.id);
-        siblings_of(changed, lacked.filter(|entry| stored.serving.has(entry.place())), room)
+        siblings_of(changed, lacked.filter(|entry| stored.serving.has(entry.key_hash())), room)
     }
 
     /// Drops versions that their owner does not need here, unless a sibling has to stay. Returns the groups in which some are kept.
@@ -129,7 +129,7 @@ impl<W> Moving<W> {
             let group = versions[0].0.group;
             let held = |(version, cause): &(VersionRef, Cause)| {
                 let entry = stored.entries.get_by_number(group.into(), version.key)?;
-                let may_go = entry.version() == version.version && stored.access(entry.place()) == Access::Elsewhere;
+                let may_go = entry.version() == version.version && stored.access(entry.key_hash()) == Access::Elsewhere;
                 may_go.then(|| (*version, *cause, Family::of(entry)))
             };
             let held: Vec<(VersionRef, Cause, Family)> = versions.iter().filter_map(held).collect();

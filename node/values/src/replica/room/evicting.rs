@@ -73,7 +73,7 @@ impl<W> Replica<W> {
                 freed += demanded;
                 continue;
             }
-            match self.evict(now, |_, entry| entry.place() != key_hash) {
+            match self.evict(now, |_, entry| entry.key_hash() != key_hash) {
                 Ok(evicted) => freed += evicted,
                 Err(why) => return self.borrow_reserve(now, key_hash, growth, why),
             }
@@ -85,9 +85,9 @@ impl<W> Replica<W> {
     fn borrow_reserve(&mut self, now: Instant, key_hash: KeyHash, growth: Room, why: NoVictim) -> Result<(), Full> {
         let has_held_values = Cell::new(false);
         let is_evictable_replica = |entry: &Entry| {
-            let is_replica = self.stored.access(entry.place()) != Access::Served;
+            let is_replica = self.stored.access(entry.key_hash()) != Access::Served;
             let is_held = has_obligations(entry);
-            has_held_values.set(has_held_values.get() || is_held && !is_replica && entry.place() != key_hash);
+            has_held_values.set(has_held_values.get() || is_held && !is_replica && entry.key_hash() != key_hash);
             is_replica && !is_held
         };
         let has_replicas =
@@ -103,7 +103,8 @@ impl<W> Replica<W> {
 
     /// Evicts own values that another node holds too, but none at `spared`. Returns how much that frees there.
     pub(super) fn evict_at(&mut self, now: Instant, holder: NodeId, wanted: Room, spared: Option<KeyHash>) -> Room {
-        let is_there = |store: &Self, entry: &Entry| Some(entry.place()) != spared && store.is_held_by(entry, holder);
+        let is_there =
+            |store: &Self, entry: &Entry| Some(entry.key_hash()) != spared && store.is_held_by(entry, holder);
         // A write needs all its room, and a holder asks again.
         let count_max = if spared.is_some() { usize::MAX } else { EVICTED_AT_ONCE };
         let mut freed = Room::default();
@@ -118,8 +119,8 @@ impl<W> Replica<W> {
 
     fn is_held_by(&self, entry: &Entry, node: NodeId) -> bool {
         match &self.mode {
-            Mode::Moving(moving) => moving.holders(entry.place(), entry.copies()).contains(&node),
-            Mode::Epochs(epochs, _) => epochs.is_held_by(entry.place(), node),
+            Mode::Moving(moving) => moving.holders(entry.key_hash(), entry.copies()).contains(&node),
+            Mode::Epochs(epochs, _) => epochs.is_held_by(entry.key_hash(), node),
         }
     }
 
@@ -170,7 +171,7 @@ impl<W> Replica<W> {
 
     fn owner_to_ask(&self, now: Instant, replica: &Entry) -> Option<Instance> {
         let view = self.stored.view.as_ref()?;
-        let owner = view.others.get(&view.ring.owner(replica.place()).ok()?)?.process;
+        let owner = view.others.get(&view.ring.owner(replica.key_hash()).ok()?)?.process;
         (self.housekeeping.demands.may_ask(now, owner) && !has_obligations(replica)).then_some(owner)
     }
 
@@ -184,12 +185,12 @@ impl<W> Replica<W> {
     /// Evicts one of the values that this node serves. Returns what that frees.
     fn evict(&mut self, now: Instant, is_wanted: impl Fn(&Self, &Entry) -> bool) -> Result<Room, NoVictim> {
         let may_go = |entry: &Entry| {
-            self.stored.access(entry.place()) == Access::Served && !has_obligations(entry) && is_wanted(self, entry)
+            self.stored.access(entry.key_hash()) == Access::Served && !has_obligations(entry) && is_wanted(self, entry)
         };
         let (victim, cursor) = self.find_victim(may_go);
         let found = match victim {
             Victim::Found(entry) => {
-                Ok((entry.place(), KeyValue::new(entry.content().key(), b""), entry.copies(), Room::of(entry)))
+                Ok((entry.key_hash(), KeyValue::new(entry.content().key(), b""), entry.copies(), Room::of(entry)))
             }
             Victim::OfOthers => Err(NoVictim::Unwanted),
             Victim::None => Err(NoVictim::ByPolicy),

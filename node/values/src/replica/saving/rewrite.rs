@@ -39,7 +39,7 @@ impl Drafting {
         let entry = &entries.group(group)[at];
         let key = entries.key_number(entry.content().key());
         let name = Blob(entry.content().key().into());
-        let key_hash = entry.place();
+        let key_hash = entry.key_hash();
         let version = entry.base()?;
         let collection = entry.collection()?.clone();
         let draft = entries.log.begin_draft(key_hash, collection.kind(), version)?;

@@ -231,7 +231,7 @@ impl<W> Stored<W> {
 
     fn served(&self, now: Instant, group: u16, key: u64) -> Option<&Entry> {
         let entry = self.entries.get_by_number(group.into(), key)?;
-        (entry.is_live(now) && self.access(entry.place()) == Access::Served).then_some(entry)
+        (entry.is_live(now) && self.access(entry.key_hash()) == Access::Served).then_some(entry)
     }
 
     fn plans_for(&self, entry: &Entry, outbox: &Outbox<'_>) -> BTreeMap<EffectNumber, Plan> {

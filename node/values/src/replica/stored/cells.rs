@@ -48,8 +48,14 @@ impl Layout {
         group * words..(group + 1) * words
     }
 
-    /// Where a cell of a group begins, by its number in the group.
+    /// The released name of [`start_of_cell`](Self::start_of_cell).
+    #[doc(hidden)]
     pub fn place_of(self, group: usize, cell: u16) -> KeyHash {
+        self.start_of_cell(group, cell)
+    }
+
+    /// Where a cell of a group begins, by its number in the group.
+    pub fn start_of_cell(self, group: usize, cell: u16) -> KeyHash {
         let cell = self.words_of(group).start * 64 + usize::from(cell);
         KeyHash((cell as u64) << (64 - self.cells_log2))
     }
@@ -154,7 +160,7 @@ mod tests {
             let listed: usize = (0..layout.groups()).map(|group| numbers(owned.group(group)).count()).sum();
             assert_eq!(listed as u32, owned.count());
             let first = numbers(owned.group(3)).next().expect("it owns some of every group");
-            assert!(owned.has(layout.place_of(3, first)) && layout.group_of(layout.place_of(3, first)) == 3);
+            assert!(owned.has(layout.start_of_cell(3, first)) && layout.group_of(layout.start_of_cell(3, first)) == 3);
         }
     }
 }

@@ -77,7 +77,7 @@ impl<'a> Item<'a> {
     /// An entry with this value. `ttl_ms` says how it expires.
     pub(crate) fn of(entry: &'a Entry, value: &'a [u8], ttl_ms: impl FnOnce(Instant) -> u64) -> Self {
         Self {
-            place: entry.place().0,
+            place: entry.key_hash().0,
             version: entry.version(),
             writes: entry.writes(),
             copies: entry.copies(),

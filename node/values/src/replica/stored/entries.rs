@@ -127,6 +127,12 @@ impl Entry {
     }
 
     /// The key hash: where the entry lies on the ring.
+    pub fn key_hash(&self) -> KeyHash {
+        self.key_hash
+    }
+
+    /// The released name of [`key_hash`](Self::key_hash).
+    #[doc(hidden)]
     pub fn place(&self) -> KeyHash {
         self.key_hash
     }

@@ -153,11 +153,11 @@ impl Log {
         let Some(offset) = self.clock_offset_ms else { return };
         // The edits of a collection need their base in the files.
         if self.defers && Kind::of(entry.content().value()).is_none() {
-            self.deferred.push_back((entry.place(), entry.content().key().into()));
+            self.deferred.push_back((entry.key_hash(), entry.content().key().into()));
         } else if let Some(value) = entry.content().shared_value() {
-            self.push_with(entry.place(), |records| records.push_put(item(entry, b"", offset), value));
+            self.push_with(entry.key_hash(), |records| records.push_put(item(entry, b"", offset), value));
         } else {
-            self.push(entry.place(), &Record::Put(item(entry, &entry.whole(), offset)));
+            self.push(entry.key_hash(), &Record::Put(item(entry, &entry.whole(), offset)));
         }
     }
 
@@ -180,14 +180,14 @@ impl Log {
 
     pub(super) fn edit(&mut self, entry: &Entry, base: Base, edits: &[u8]) {
         if let Some(offset) = self.clock_offset_ms {
-            self.push(entry.place(), &Record::Edit(item(entry, edits, offset), base));
+            self.push(entry.key_hash(), &Record::Edit(item(entry, edits, offset), base));
         }
     }
 
     pub(super) fn patch(&mut self, entry: &Entry, base: Base, patch: &[u8]) {
         match self.clock_offset_ms {
             Some(offset) if self.takes_patches && !self.defers => {
-                self.push(entry.place(), &Record::Patch(item(entry, patch, offset), base));
+                self.push(entry.key_hash(), &Record::Patch(item(entry, patch, offset), base));
             }
             _ => self.put(entry),
         }
@@ -203,7 +203,7 @@ impl Log {
     /// Unlike a handover, an expiry is never omitted: no other node needs the entry, and the files stay exact.
     pub(super) fn remove_expired(&mut self, entry: &Entry) {
         if self.is_on() {
-            self.push(entry.place(), &Record::Remove(entry.place().0, Slice(entry.content().key())));
+            self.push(entry.key_hash(), &Record::Remove(entry.key_hash().0, Slice(entry.content().key())));
         }
     }
 

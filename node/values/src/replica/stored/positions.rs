@@ -193,7 +193,7 @@ impl Positions {
 
     /// The arcs of a group that have entries.
     pub(crate) fn used(&self, entries: &Entries, group: u16) -> Arcs {
-        entries.group(group.into()).iter().map(|entry| self.arc_of(entry.place()).number).collect()
+        entries.group(group.into()).iter().map(|entry| self.arc_of(entry.key_hash()).number).collect()
     }
 
     /// Gives the entries of a group that have no position the lowest one.
@@ -206,7 +206,7 @@ impl Positions {
     pub(crate) fn replace(&mut self, entries: &mut Entries, replacement: &Replacement) {
         let Replacement { group, ref arcs, ref kept, position } = *replacement;
         let cleared = arcs.without(kept);
-        let is_cleared = |entry: &Entry| cleared.has(self.arc_of(entry.place()).number);
+        let is_cleared = |entry: &Entry| cleared.has(self.arc_of(entry.key_hash()).number);
         if !cleared.is_empty() && entries.group(group.into()).iter().any(is_cleared) {
             entries.retain(group.into(), |entry| !is_cleared(entry));
         }

@@ -50,7 +50,7 @@ impl<W> Stored<W> {
     /// Plans the timers and effects of the entities of a group that this node serves.
     pub(crate) fn plan_served(&mut self, now: Instant, group: u16) {
         let timer_of = |entry: &Entry| {
-            let due = entry.due().filter(|_| self.access(entry.place()) == Access::Served)?;
+            let due = entry.due().filter(|_| self.access(entry.key_hash()) == Access::Served)?;
             Some((self.entries.key_number(entry.content().key()), due))
         };
         let timers: Vec<(u64, u64)> = self.entries.group(group.into()).iter().filter_map(timer_of).collect();
@@ -82,7 +82,7 @@ impl<W> Stored<W> {
         loop {
             let (_, group, key) = self.wakeups.due.first().copied().filter(|(at, ..)| *at <= time)?;
             let entry = self.entries.get_by_number(group.into(), key);
-            let entry = entry.filter(|entry| entry.is_live(now) && self.access(entry.place()) == Access::Served);
+            let entry = entry.filter(|entry| entry.is_live(now) && self.access(entry.key_hash()) == Access::Served);
             match entry.and_then(|entry| Some((entry.due()?, entry.content().key().to_vec()))) {
                 Some((at, stored_key)) if at <= time => {
                     self.schedule(now, group, key, Some(time + DUE_AGAIN_AFTER));

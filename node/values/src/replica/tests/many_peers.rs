@@ -65,7 +65,7 @@ fn a_store_that_has_to_ask_all_members_asks_a_few_at_a_time() {
 fn give_up_cells_of(ring: &Ring, layout: Layout, claim: &Outgoing) -> Vec<u8> {
     let Ok(Request::Claim { groups, .. }) = decode(&claim.body) else { panic!("it is a claim") };
     let held_of = |group: u16| {
-        let is_served = |cell: &u16| ring.owner(layout.place_of(group.into(), *cell)) == Ok(claim.to.node);
+        let is_served = |cell: &u16| ring.owner(layout.start_of_cell(group.into(), *cell)) == Ok(claim.to.node);
         HeldGroup { group, more: None, served: (0..layout.cells_of_group() as u16).filter(is_served).collect() }
     };
     let groups = groups.iter().map(|(group, _)| held_of(*group)).collect();

@@ -100,7 +100,7 @@ impl Transfers {
                 let receivers = self.successors.as_mut()?.receivers.entry(group);
                 receivers.or_insert_with(|| forecast.receivers(stored, entries.iter())).get(&to.node).cloned()
             } else {
-                let owned = entries.iter().filter(|entry| view.owned.has(entry.place()));
+                let owned = entries.iter().filter(|entry| view.owned.has(entry.key_hash()));
                 forecast.receivers(stored, owned).remove(&to.node)
             };
             for (supplier, cells) in gained.unwrap_or_default() {
@@ -122,13 +122,13 @@ impl Forecast<'_> {
         let mut receivers = Receivers::new();
         let mut seen = Arcs::default();
         for entry in entries {
-            let cell = stored.cell(entry.place());
+            let cell = stored.cell(entry.key_hash());
             if seen.has(cell) {
                 continue;
             }
             seen.insert(cell);
-            let present = self.view.ring.owners(entry.place(), self.replication.holders_of(entry));
-            for next in self.next.owners(entry.place(), self.next_replication.holders_of(entry)) {
+            let present = self.view.ring.owners(entry.key_hash(), self.replication.holders_of(entry));
+            for next in self.next.owners(entry.key_hash(), self.next_replication.holders_of(entry)) {
                 if present.iter().all(|replica| replica.id != next.id) {
                     // A successor is usually in the zone of the leaver, and traffic between zones is slower and costs money.
                     let near_owner = present.first().filter(|owner| owner.zone == next.zone);

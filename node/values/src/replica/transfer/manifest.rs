@@ -93,7 +93,7 @@ pub(super) fn fingerprint(entry: &Entry) -> u64 {
 impl Named {
     pub(crate) fn of<W>(stored: &Stored<W>, entry: &Entry) -> Self {
         let key = stored.entries.key_number(entry.content().key());
-        let version = VersionRef { group: stored.group(entry.place()), key, version: entry.version() };
+        let version = VersionRef { group: stored.group(entry.key_hash()), key, version: entry.version() };
         Self { version, is_deleted: entry.is_deleted() }
     }
 }
@@ -104,7 +104,7 @@ impl Scope {
     }
 
     pub(crate) fn covers<W>(&self, stored: &Stored<W>, entry: &Entry) -> bool {
-        self.cells.has(stored.cell(entry.place()))
+        self.cells.has(stored.cell(entry.key_hash()))
     }
 
     pub(crate) fn entries<'a, W>(&self, stored: &'a Stored<W>) -> impl Iterator<Item = &'a Entry> {

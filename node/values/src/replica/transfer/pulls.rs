@@ -259,7 +259,7 @@ impl Transfers {
                 Shipped::End => complete = Some(pull.collection.take()?.finish()?),
             }
             if let Some(entry) = complete
-                && let Some(want) = pull.wants.get_mut(&stored.group(entry.place()))
+                && let Some(want) = pull.wants.get_mut(&stored.group(entry.key_hash()))
             {
                 let named = self.staging.put(stored, entry);
                 want.entries.push(named);

@@ -66,7 +66,7 @@ impl Staging {
         let staged = self.group(scope.group);
         let hiding = self.0.as_ref().filter(|_| !staged.is_empty());
         let is_visible = move |entry: &&Entry| {
-            hiding.is_none_or(|staged| staged.find(entry.place(), entry.content().key()).is_none())
+            hiding.is_none_or(|staged| staged.find(entry.key_hash(), entry.content().key()).is_none())
         };
         scope.entries(stored).filter(is_visible).chain(staged.iter().filter(|entry| scope.covers(stored, entry)))
     }

@@ -160,7 +160,7 @@ impl<W> Moving<W> {
 
     /// One key hash of each arc that a claim still lacks.
     fn arcs_of(&self, group: u16, claim: &Claim<W>, ring: &Ring) -> Vec<KeyHash> {
-        let key_hashes = numbers(&claim.cells).map(|cell| self.config.layout.place_of(group.into(), cell));
+        let key_hashes = numbers(&claim.cells).map(|cell| self.config.layout.start_of_cell(group.into(), cell));
         let mut key_hashes: Vec<KeyHash> = key_hashes.collect();
         key_hashes.dedup_by_key(|key_hash| ring.arc(*key_hash));
         key_hashes

@@ -90,6 +90,6 @@ impl Log {
         let edits = entry.edits_since(draft.version).filter(|_| is_usable);
         let Some((edits, offset)) = edits.zip(self.clock_offset_ms) else { return self.put(entry) };
         let item = item(entry, &edits, offset);
-        self.push(entry.place(), &Record::FinishDraft { number: draft.number, draft_bytes: draft.version.1, item });
+        self.push(entry.key_hash(), &Record::FinishDraft { number: draft.number, draft_bytes: draft.version.1, item });
     }
 }
