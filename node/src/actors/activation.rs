@@ -11,7 +11,7 @@ use swimring_runtime::failures::shortened;
 use swimring_runtime::telemetry::trace;
 use swimring_runtime::typed::format::Format;
 use swimring_work::handover::mailbox::Next;
-use swimring_work::letters::{Letter, Verdict};
+use swimring_work::invocations::{Invocation, Verdict};
 use tokio::sync::{mpsc, oneshot};
 
 use super::codec::Codec;
@@ -121,26 +121,31 @@ impl<C: DeserializeOwned, R: Serialize, E> Activation<C, R, E> {
         }
         loop {
             match self.inbox.next().await? {
-                Next::InTime(letter) if letter.ticket.redeem() => {
-                    match self.codec(letter.format).decode(&letter.body) {
-                        Ok(command) => return Some((command, self.accept(letter))),
-                        Err(why) => letter.refuse(Verdict::Undecodable(shortened(&why))),
+                Next::InTime(invocation) if invocation.ticket.redeem() => {
+                    match self.codec(invocation.format).decode(&invocation.body) {
+                        Ok(command) => return Some((command, self.accept(invocation))),
+                        Err(why) => invocation.refuse(Verdict::Undecodable(shortened(&why))),
                     }
                 }
-                Next::InTime(letter) | Next::Late(letter) => letter.refuse(Verdict::Busy),
+                Next::InTime(invocation) | Next::Late(invocation) => invocation.refuse(Verdict::Busy),
             }
         }
     }
 
-    fn accept(&mut self, letter: Letter) -> Reply<R> {
-        trace::switch_to(&letter.context);
-        if let Some(events) = letter.subscriber {
+    fn accept(&mut self, invocation: Invocation) -> Reply<R> {
+        trace::switch_to(&invocation.context);
+        if let Some(events) = invocation.subscriber {
             if self.subscribers.len() == self.subscribers.capacity() {
                 self.subscribers.retain(|earlier| !earlier.events.is_closed());
             }
-            self.subscribers.push(Subscriber { events, format: letter.format });
+            self.subscribers.push(Subscriber { events, format: invocation.format });
         }
-        Reply { key: letter.key, codec: self.codec(letter.format), sender: Some(letter.reply), value: PhantomData }
+        Reply {
+            key: invocation.key,
+            codec: self.codec(invocation.format),
+            sender: Some(invocation.reply),
+            value: PhantomData,
+        }
     }
 
     /// Sends an event to all [watchers](crate::ActorClient::watch), without waiting. One that is 1,024 events behind gets a new snapshot instead.

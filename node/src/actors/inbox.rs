@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use swimring_work::handover::mailbox::{ActorId, Mailbox, Next, Subject};
+use swimring_work::invocations::Invocation;
 use swimring_work::keys::KeyInbox;
-use swimring_work::letters::Letter;
 use swimring_work::mailboxes::ShardInbox;
 
 use super::Declaration;
@@ -30,7 +30,7 @@ impl Inbox {
         ActorId { name: self.declared.name.into(), subject }
     }
 
-    pub(super) fn with_mailbox(&self, change: impl FnOnce(&mut Mailbox<Letter>)) {
+    pub(super) fn with_mailbox(&self, change: impl FnOnce(&mut Mailbox<Invocation>)) {
         match &self.of {
             InboxOf::Key(inbox) => inbox.with_mailbox(change),
             InboxOf::Shard(inbox) => inbox.with_mailbox(change),
@@ -44,7 +44,7 @@ impl Inbox {
         }
     }
 
-    pub(super) async fn next(&self) -> Option<Next<Letter>> {
+    pub(super) async fn next(&self) -> Option<Next<Invocation>> {
         match &self.of {
             InboxOf::Key(inbox) => inbox.next().await,
             InboxOf::Shard(inbox) => inbox.next().await,

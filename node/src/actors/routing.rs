@@ -9,7 +9,7 @@ use swimring_runtime::typed::CallError;
 use swimring_runtime::typed::format::{BY_POSITION, Format};
 use swimring_work::handover::keys::starts_tasks;
 use swimring_work::handover::mailbox::{ActorId, Subject};
-use swimring_work::letters::{DEFERRED, Envelope, RequestHead, Verdict, enclose, open};
+use swimring_work::invocations::{DEFERRED, Envelope, RequestHead, Verdict, enclose, open};
 use swimring_work::shards::{ShardId, Wanted};
 
 use super::cycles::Waiting;

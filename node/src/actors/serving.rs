@@ -14,8 +14,8 @@ use swimring_runtime::service::Entry;
 use swimring_runtime::telemetry::meter::{Ending, Meter};
 use swimring_runtime::typed::format::Format;
 use swimring_work::handover::mailbox::{ActorId, Subject};
+use swimring_work::invocations::{DEFERRED, Envelope, Invocation, RequestHead, Ticket, Verdict, enclose, open};
 use swimring_work::keys::KeyOwner;
-use swimring_work::letters::{DEFERRED, Envelope, Letter, RequestHead, Ticket, Verdict, enclose, open};
 use swimring_work::mailboxes::ShardMailboxes;
 use swimring_work::shards::ShardId;
 use tokio::sync::{mpsc, oneshot};
@@ -113,7 +113,7 @@ impl Server {
         let reply_by = now + (envelope.timeout - envelope.timeout / RESERVED_PART);
         let ticket = Ticket::default();
         let (reply, response) = oneshot::channel();
-        let letter = Letter {
+        let invocation = Invocation {
             key: key.clone(),
             body,
             format: envelope.format,
@@ -126,7 +126,7 @@ impl Server {
             reply,
             subscriber,
         };
-        let response = self.deliver(now, envelope.shard, letter).map(|()| response);
+        let response = self.deliver(now, envelope.shard, invocation).map(|()| response);
         Begun::Pending(node, Pending { key, envelope, is_of_0_1_4, received: now, reply_by, ticket, response })
     }
 
@@ -160,11 +160,11 @@ impl Server {
         response.unwrap_or(Err(Verdict::Moved))
     }
 
-    fn deliver(&self, now: Instant, shard: Option<ShardId>, letter: Letter) -> Result<(), Verdict> {
+    fn deliver(&self, now: Instant, shard: Option<ShardId>, invocation: Invocation) -> Result<(), Verdict> {
         match (&self.mailboxes, shard) {
-            (Mailboxes::OfKeys(owner), None) => owner.deliver(letter),
+            (Mailboxes::OfKeys(owner), None) => owner.deliver(invocation),
             (Mailboxes::OfShards(mailboxes), Some(shard)) => {
-                mailboxes.find(shard).ok_or(Verdict::Moved)?.deliver(now, letter, &self.declared.limits)
+                mailboxes.find(shard).ok_or(Verdict::Moved)?.deliver(now, invocation, &self.declared.limits)
             }
             _ => Err(Verdict::Undecodable("only one of caller and owner has declared `Actor::shards`".into())),
         }

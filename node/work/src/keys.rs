@@ -14,7 +14,7 @@ use tokio::sync::Notify;
 use tokio::task::coop::cooperative;
 
 use self::driver::Driver;
-use super::letters::{Letter, Verdict};
+use super::invocations::{Invocation, Verdict};
 use super::troubles::SHOWN_FOR;
 use crate::Work;
 use crate::handover::keys::{Delivery, KeyTasks, Question, TaskId, TaskKey, TaskLimits};
@@ -38,7 +38,7 @@ pub struct KeyOwner {
 
 struct State {
     host: Host,
-    tasks: KeyTasks<Letter>,
+    tasks: KeyTasks<Invocation>,
     failures: Option<Failures>,
 }
 
@@ -48,7 +48,7 @@ struct Failures {
     last: String,
 }
 
-/// The letters of one key's task.
+/// The invocations of one key's task.
 #[derive(Clone)]
 pub struct KeyInbox {
     owner: Arc<KeyOwner>,
@@ -82,8 +82,8 @@ impl KeyOwner {
         Some(change(now, state))
     }
 
-    pub fn deliver(&self, letter: Letter) -> Result<(), Verdict> {
-        let delivery = self.with(|now, state| state.tasks.deliver(now, &state.task_key(&letter.key), letter));
+    pub fn deliver(&self, invocation: Invocation) -> Result<(), Verdict> {
+        let delivery = self.with(|now, state| state.tasks.deliver(now, &state.task_key(&invocation.key), invocation));
         match delivery.unwrap_or(Delivery::NotOwner) {
             Delivery::Delivered(Some(waker)) => waker.wake(),
             Delivery::Delivered(None) => {}
@@ -168,7 +168,7 @@ impl State {
 }
 
 impl KeyInbox {
-    /// The task asks for its first letter.
+    /// The task asks for its first invocation.
     pub async fn note_loaded(&self) {
         self.owner.with(|now, state| state.tasks.handle_loaded(now, self.task));
         self.owner.changed.notify_one();
@@ -176,7 +176,7 @@ impl KeyInbox {
         tokio::task::yield_now().await;
     }
 
-    pub fn with_mailbox(&self, change: impl FnOnce(&mut Mailbox<Letter>)) {
+    pub fn with_mailbox(&self, change: impl FnOnce(&mut Mailbox<Invocation>)) {
         let Some(state) = &mut *self.owner.state.lock() else { return };
         if let Some(mailbox) = state.tasks.mailbox(self.task) {
             change(mailbox);
@@ -187,9 +187,9 @@ impl KeyInbox {
     }
 
     /// `None`: the task has to save and end.
-    pub async fn next(&self) -> Option<Next<Letter>> {
+    pub async fn next(&self) -> Option<Next<Invocation>> {
         cooperative(poll_fn(|context| match &mut *self.owner.state.lock() {
-            Some(state) => state.tasks.poll_letter(state.host.clock().now(), self.task, context.waker()),
+            Some(state) => state.tasks.poll_invocation(state.host.clock().now(), self.task, context.waker()),
             // The node has ended, and is about to drop the task.
             None => std::task::Poll::Pending,
         }))

@@ -35,9 +35,9 @@ mod driver;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 pub mod handover;
+pub mod invocations;
 pub mod jobs;
 pub mod keys;
-pub mod letters;
 pub mod mailboxes;
 mod setup;
 pub mod shards;

@@ -10,7 +10,7 @@ use tokio::task::coop::cooperative;
 use tokio_util::sync::CancellationToken;
 
 use super::Assignment;
-use super::letters::{Letter, Verdict};
+use super::invocations::{Invocation, Verdict};
 use super::shards::ShardId;
 use crate::handover::Progress;
 use crate::handover::keys::TaskLimits;
@@ -19,9 +19,9 @@ use crate::handover::mailbox::{Mailbox, Next};
 #[derive(Default)]
 pub struct ShardMailboxes(Lock<OrderedMap<ShardId, Weak<ShardInbox>>>);
 
-/// The letters of one shard's task.
+/// The invocations of one shard's task.
 pub struct ShardInbox {
-    mailbox: Lock<Mailbox<Letter>>,
+    mailbox: Lock<Mailbox<Invocation>>,
     pub assignment: Assignment,
     /// Cancelled when the task has to be dropped, because it keeps other commands waiting.
     pub hung: CancellationToken,
@@ -46,37 +46,37 @@ impl ShardInbox {
         self.assignment.progress() >= Progress::Loaded
     }
 
-    pub fn with_mailbox<T>(&self, change: impl FnOnce(&mut Mailbox<Letter>) -> T) -> T {
+    pub fn with_mailbox<T>(&self, change: impl FnOnce(&mut Mailbox<Invocation>) -> T) -> T {
         change(&mut self.mailbox.lock())
     }
 
-    pub fn deliver(&self, now: Instant, letter: Letter, limits: &TaskLimits) -> Result<(), Verdict> {
+    pub fn deliver(&self, now: Instant, invocation: Invocation, limits: &TaskLimits) -> Result<(), Verdict> {
         let mut mailbox = self.mailbox.lock();
         if self.has_loaded() && mailbox.is_hung(now, limits.command_within) {
             self.hung.cancel();
             return Err(Verdict::Moved);
         }
-        mailbox.push(now, letter, limits.mailbox)?;
+        mailbox.push(now, invocation, limits.mailbox)?;
         if let Some(waker) = mailbox.take_waker() {
             waker.wake();
         }
         Ok(())
     }
 
-    /// The task asks for its first letter.
+    /// The task asks for its first invocation.
     pub fn note_loaded(&self) {
         self.mailbox.lock().forget_activity();
         self.assignment.advance_to(Progress::Loaded);
     }
 
     /// `None`: the task has to save and end.
-    pub async fn next(&self) -> Option<Next<Letter>> {
+    pub async fn next(&self) -> Option<Next<Invocation>> {
         let clock = &self.assignment.calls.clock;
         let next = cooperative(poll_fn(|context| self.mailbox.lock().poll(clock.now(), context.waker())));
         tokio::select! {
             biased;
             () = self.assignment.stopping.cancelled() => {
-                drop(self.mailbox.lock().take_letters());
+                drop(self.mailbox.lock().take_invocations());
                 None
             }
             next = next => {

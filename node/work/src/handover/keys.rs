@@ -1,7 +1,7 @@
-//! A task for each key: when it starts, which letters it gets, and when it ends.
+//! A task for each key: when it starts, which invocations it gets, and when it ends.
 //!
 //! As with shards, a node starts a task only after all members with the same plan have said that they do not run it. But it asks key
-//! by key, so a slow one holds up no other. A letter that is dropped has not run, and its sender routes it again.
+//! by key, so a slow one holds up no other. An invocation that is dropped has not run, and its sender routes it again.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -33,7 +33,7 @@ mod turns;
 /// A task that was aborted this long ago blocks its thread.
 const OVERDUE_AFTER: Duration = Duration::from_secs(1);
 
-/// A task that has not asked for its next letter for so long is reported.
+/// A task that has not asked for its next invocation for so long is reported.
 const STUCK_AFTER: Duration = Duration::from_secs(30);
 
 /// A key with its hash, which makes comparisons quick.
@@ -99,7 +99,7 @@ pub enum Abort {
     LeaseLost,
 }
 
-/// What has become of a letter.
+/// What has become of an invocation.
 #[derive(Debug)]
 #[expect(missing_docs, clippy::exhaustive_enums, reason = "only the packages of Swimring use it")]
 pub enum Delivery {
@@ -114,7 +114,7 @@ pub enum Delivery {
     TooManyTasks,
 }
 
-/// The tasks of one name at one node. `L` is a letter.
+/// The tasks of one name at one node. `L` is an invocation.
 #[derive(Debug)]
 pub struct KeyTasks<L> {
     service: OfferId,
@@ -222,7 +222,7 @@ impl<L: Posted> KeyTasks<L> {
             let is_own = self.may_run(&self.table.entries[slot].key);
             let stage = self.table.entries[slot].stage();
             if !is_own {
-                drop(self.table.entries[slot].mailbox.take_letters());
+                drop(self.table.entries[slot].mailbox.take_invocations());
                 self.moved.extend(stage.has_task().then_some(slot));
             }
             match stage {
@@ -250,14 +250,14 @@ impl<L: Posted> KeyTasks<L> {
         }
     }
 
-    /// Puts a letter into the mailbox of its key.
-    pub fn deliver(&mut self, now: Instant, key: &TaskKey, letter: L) -> Delivery {
+    /// Puts an invocation into the mailbox of its key.
+    pub fn deliver(&mut self, now: Instant, key: &TaskKey, invocation: L) -> Delivery {
         let found = self.table.find(key);
         if let Some(slot) = found {
             self.abort_if_hung(now, slot);
         }
         let stage = found.map(|slot| self.table.entries[slot].stage());
-        let is_from_actor = letter.is_from_actor();
+        let is_from_actor = invocation.is_from_actor();
         if stage != Some(Stage::Running) && !self.may_run(key) {
             let is_in_vain = is_from_actor && self.is_withdrawn && !self.has_successor();
             return if is_in_vain { Delivery::NoSuccessor } else { Delivery::NotOwner };
@@ -267,8 +267,8 @@ impl<L: Posted> KeyTasks<L> {
         }
         let slot = found.unwrap_or_else(|| self.table.insert(now, key));
         let entry = &mut self.table.entries[slot];
-        if let Err(overload) = entry.mailbox.push(now, letter, self.limits.mailbox) {
-            debug_assert!(found.is_some(), "a new mailbox takes any letter");
+        if let Err(overload) = entry.mailbox.push(now, invocation, self.limits.mailbox) {
+            debug_assert!(found.is_some(), "a new mailbox takes any invocation");
             return Delivery::Refused(overload);
         }
         entry.used_at = now;
@@ -288,8 +288,8 @@ impl<L: Posted> KeyTasks<L> {
         }
     }
 
-    /// The next letter of a task that has loaded. `None`: the task has to save and end.
-    pub fn poll_letter(&mut self, now: Instant, task: TaskId, waker: &Waker) -> Poll<Option<Next<L>>> {
+    /// The next invocation of a task that has loaded. `None`: the task has to save and end.
+    pub fn poll_invocation(&mut self, now: Instant, task: TaskId, waker: &Waker) -> Poll<Option<Next<L>>> {
         let Some(entry) = self.table.entries.get_mut(task.slot).filter(|entry| entry.fence == task.fence) else {
             return Poll::Ready(None);
         };

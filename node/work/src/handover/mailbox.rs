@@ -13,11 +13,11 @@ const PACE_WINDOW_MIN: u32 = 8;
 const WAITING_PER_WINDOW: usize = 16;
 /// The default limit of a mailbox.
 const BYTES_MAX: usize = 64 << 20;
-/// By default, so many letters fit whatever their size.
+/// By default, so many invocations fit whatever their size.
 const LETTERS_MIN: usize = 256;
-/// What a letter and its waiting call take besides the command, in bytes.
+/// What an invocation and its waiting call take besides the command, in bytes.
 const LETTER_BYTES: usize = 1_024;
-/// A forwarded letter occupies one of the 4,096 calls that its peer may have here. One actor must not take them all.
+/// A forwarded invocation occupies one of the 4,096 calls that its peer may have here. One actor must not take them all.
 const FORWARDED_MAX: u32 = 1_024;
 
 /// How much a mailbox holds.
@@ -46,7 +46,7 @@ pub enum Subject {
     Shard(u32),
 }
 
-/// What the rules need to know of a letter.
+/// What the rules need to know of an invocation.
 pub trait Posted {
     /// Whether its sender no longer waits.
     fn is_stale(&self) -> bool;
@@ -62,7 +62,7 @@ pub trait Posted {
     fn bytes(&self) -> usize;
 }
 
-/// Why a mailbox takes no further letter.
+/// Why a mailbox takes no further invocation.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
 #[expect(clippy::exhaustive_enums, reason = "only the packages of Swimring use it")]
 pub enum Overload {
@@ -70,11 +70,11 @@ pub enum Overload {
     Full,
     /// At its present pace, the task would reply too late.
     Behind,
-    /// The letter has to wait at the node of its sender, which sends it again.
+    /// The invocation has to wait at the node of its sender, which sends it again.
     Deferred,
 }
 
-/// The first letter of a mailbox.
+/// The first invocation of a mailbox.
 #[derive(PartialEq, Eq, Debug)]
 #[expect(clippy::exhaustive_enums, reason = "only the packages of Swimring use it")]
 pub enum Next<L> {
@@ -84,10 +84,10 @@ pub enum Next<L> {
     Late(L),
 }
 
-/// The letters of one key or shard.
+/// The invocations of one key or shard.
 #[derive(Debug)]
 pub struct Mailbox<L> {
-    letters: VecDeque<L>,
+    invocations: VecDeque<L>,
     /// Of their commands.
     bytes: usize,
     forwarded: u32,
@@ -102,7 +102,7 @@ pub struct Mailbox<L> {
 #[derive(Copy, Clone, Debug)]
 enum Activity {
     Idle,
-    /// A letter has arrived, and the task has not asked for it yet.
+    /// An invocation has arrived, and the task has not asked for it yet.
     Expected {
         since: Instant,
     },
@@ -114,9 +114,9 @@ enum Activity {
 
 impl<L> Default for Mailbox<L> {
     fn default() -> Self {
-        let letters = VecDeque::with_capacity(1);
+        let invocations = VecDeque::with_capacity(1);
         Self {
-            letters,
+            invocations,
             bytes: 0,
             forwarded: 0,
             activity: Activity::Idle,
@@ -128,12 +128,12 @@ impl<L> Default for Mailbox<L> {
 }
 
 impl<L: Posted> Mailbox<L> {
-    /// Adds a letter.
+    /// Adds an invocation.
     ///
     /// # Errors
-    /// If the task has too much to do. The letter is dropped then.
-    pub fn push(&mut self, now: Instant, letter: L, capacity: Capacity) -> Result<(), Overload> {
-        while self.letters.front().is_some_and(L::is_stale) {
+    /// If the task has too much to do. The invocation is dropped then.
+    pub fn push(&mut self, now: Instant, invocation: L, capacity: Capacity) -> Result<(), Overload> {
+        while self.invocations.front().is_some_and(L::is_stale) {
             self.pop();
         }
         if self.is_full(capacity) {
@@ -141,19 +141,19 @@ impl<L: Posted> Mailbox<L> {
         }
         let ahead = match capacity {
             // The arrival of a burst slows the task down, so its pace says little about the end of a long queue.
-            Capacity::Memory => self.letters.len().min(LETTERS_MIN),
-            Capacity::Commands(_) => self.letters.len(),
+            Capacity::Memory => self.invocations.len().min(LETTERS_MIN),
+            Capacity::Commands(_) => self.invocations.len(),
         };
         let commands = u32::try_from(ahead + 1).unwrap_or(u32::MAX);
-        if self.pace.saturating_mul(commands) > letter.reply_by().since(now) {
+        if self.pace.saturating_mul(commands) > invocation.reply_by().since(now) {
             return Err(Overload::Behind);
         }
-        if capacity == Capacity::Memory && letter.is_forwarded() && self.forwarded >= FORWARDED_MAX {
+        if capacity == Capacity::Memory && invocation.is_forwarded() && self.forwarded >= FORWARDED_MAX {
             return Err(Overload::Deferred);
         }
-        self.bytes += letter.bytes();
-        self.forwarded += u32::from(letter.is_forwarded());
-        self.letters.push_back(letter);
+        self.bytes += invocation.bytes();
+        self.forwarded += u32::from(invocation.is_forwarded());
+        self.invocations.push_back(invocation);
         if matches!(self.activity, Activity::Idle) {
             self.activity = Activity::Expected { since: now };
         }
@@ -161,7 +161,7 @@ impl<L: Posted> Mailbox<L> {
     }
 
     fn is_full(&self, capacity: Capacity) -> bool {
-        let count = self.letters.len();
+        let count = self.invocations.len();
         match capacity {
             Capacity::Memory => count >= LETTERS_MIN && self.bytes + count * LETTER_BYTES >= BYTES_MAX,
             Capacity::Commands(limit) => count >= limit,
@@ -169,33 +169,33 @@ impl<L: Posted> Mailbox<L> {
     }
 
     fn pop(&mut self) -> Option<L> {
-        let letter = self.letters.pop_front()?;
-        self.bytes -= letter.bytes();
-        self.forwarded -= u32::from(letter.is_forwarded());
-        Some(letter)
+        let invocation = self.invocations.pop_front()?;
+        self.bytes -= invocation.bytes();
+        self.forwarded -= u32::from(invocation.is_forwarded());
+        Some(invocation)
     }
 
     /// The task has finished its last command, and asks for the next one.
     pub fn poll(&mut self, now: Instant, waker: &Waker) -> Poll<Next<L>> {
         if let Activity::Handling { since, .. } = self.activity {
             let window =
-                PACE_WINDOW_MIN.max((self.letters.len().saturating_sub(LETTERS_MIN) / WAITING_PER_WINDOW) as u32);
+                PACE_WINDOW_MIN.max((self.invocations.len().saturating_sub(LETTERS_MIN) / WAITING_PER_WINDOW) as u32);
             self.pace = (self.pace * (window - 1) + now.since(since)) / window;
         }
-        let Some(letter) = self.pop() else {
+        let Some(invocation) = self.pop() else {
             self.wait(waker);
             return Poll::Pending;
         };
-        if letter.is_stale() || letter.reply_by() < now + self.pace {
+        if invocation.is_stale() || invocation.reply_by() < now + self.pace {
             self.activity = Activity::Expected { since: now };
-            return Poll::Ready(Next::Late(letter));
+            return Poll::Ready(Next::Late(invocation));
         }
-        self.activity = Activity::Handling { since: now, deadline: letter.deadline() };
-        Poll::Ready(Next::InTime(letter))
+        self.activity = Activity::Handling { since: now, deadline: invocation.deadline() };
+        Poll::Ready(Next::InTime(invocation))
     }
 
-    pub(super) fn has_letter_from_actor(&self) -> bool {
-        self.letters.iter().any(L::is_from_actor)
+    pub(super) fn has_invocation_from_actor(&self) -> bool {
+        self.invocations.iter().any(L::is_from_actor)
     }
 }
 
@@ -203,7 +203,7 @@ impl<L> Mailbox<L> {
     /// The task has nothing to do until it is woken.
     pub(super) fn wait(&mut self, waker: &Waker) {
         self.forget_activity();
-        self.letters.shrink_to(LETTERS_MIN);
+        self.invocations.shrink_to(LETTERS_MIN);
         self.waker = Some(waker.clone());
     }
 
@@ -214,23 +214,23 @@ impl<L> Mailbox<L> {
         self.waker = None;
     }
 
-    /// The waker of a task that waits for a letter.
+    /// The waker of a task that waits for an invocation.
     pub fn take_waker(&mut self) -> Option<Waker> {
         self.waker.take()
     }
 
-    /// Removes all letters.
-    pub fn take_letters(&mut self) -> Vec<L> {
+    /// Removes all invocations.
+    pub fn take_invocations(&mut self) -> Vec<L> {
         self.bytes = 0;
         self.forwarded = 0;
-        self.letters.drain(..).collect()
+        self.invocations.drain(..).collect()
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.letters.is_empty()
+        self.invocations.is_empty()
     }
 
-    /// Since when the task has had a letter, without asking for the next one.
+    /// Since when the task has had an invocation, without asking for the next one.
     pub(super) fn busy_since(&self) -> Option<Instant> {
         match self.activity {
             Activity::Idle => None,
@@ -260,7 +260,7 @@ impl<L> Mailbox<L> {
         !self.callees.is_empty()
     }
 
-    /// The actors that keep the task from its commands. It may also call others while it waits for a letter.
+    /// The actors that keep the task from its commands. It may also call others while it waits for an invocation.
     pub fn blockers(&self) -> &[ActorId] {
         if self.busy_since().is_none() && self.is_empty() { &[] } else { &self.callees }
     }
@@ -272,7 +272,7 @@ mod tests {
 
     const SECOND: Duration = Duration::from_secs(1);
 
-    /// A letter is its deadline.
+    /// An invocation is its deadline.
     impl Posted for Instant {
         fn is_stale(&self) -> bool {
             false
@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slow_task_gets_only_the_letters_that_it_can_answer_in_time() {
+    fn a_slow_task_gets_only_the_invocations_that_it_can_answer_in_time() {
         let mut mailbox = slow_mailbox();
         let pushed = [33, 33, 33, 33, 40].map(|deadline| mailbox.push(at(30), at(deadline), Capacity::Commands(10)));
         assert_eq!(pushed, [Ok(()), Ok(()), Ok(()), Err(Overload::Behind), Ok(())]);
@@ -334,7 +334,7 @@ mod tests {
     fn by_default_memory_is_the_limit_and_one_slow_command_refuses_no_others() {
         let mut mailbox = Mailbox::default();
         while mailbox.push(at(0), at(15), Capacity::Memory).is_ok() {}
-        assert_eq!(mailbox.letters.len(), 4_096);
+        assert_eq!(mailbox.invocations.len(), 4_096);
         for now in [at(0), at(2)] {
             assert!(mailbox.poll(now, Waker::noop()).is_ready());
             assert_eq!(mailbox.push(now, at(15), Capacity::Memory), Ok(()));

@@ -20,7 +20,7 @@ use super::{Failures, KeyInbox, KeyOwner, KeyRunner};
 use crate::Work;
 use crate::driver::QUESTION_TIMEOUT;
 use crate::handover::keys::{Abort, Action, Ended, Question, TaskId, TaskKey};
-use crate::letters::{Letter, Verdict};
+use crate::invocations::{Invocation, Verdict};
 
 /// How often the driver sets its gauges, and logs a failure at most.
 const REPORTED_EVERY: Duration = Duration::from_secs(1);
@@ -143,7 +143,7 @@ impl Driver {
         };
         let failure = failure.as_deref().map(failures::shortened);
         match self.owner.with(|now, state| state.tasks.handle_ended(now, task)) {
-            Some(Ended::Loading(letters)) => self.on_failed_load(letters, failure.as_deref()),
+            Some(Ended::Loading(invocations)) => self.on_failed_load(invocations, failure.as_deref()),
             Some(Ended::Loaded) if failure.is_some() => self.work.note_unsaved_task(&self.host),
             _ => {}
         }
@@ -152,12 +152,13 @@ impl Driver {
         }
     }
 
-    fn on_failed_load(&self, letters: Vec<Letter>, failure: Option<&str>) {
+    fn on_failed_load(&self, invocations: Vec<Invocation>, failure: Option<&str>) {
         if let Some(why) = failure {
             self.work.troubles.note(self.host.clock().now(), self.owner.name, TroubleKind::FailedLoad, why);
         }
-        for letter in letters {
-            letter.refuse(Verdict::NotStarted(failure.unwrap_or("it has ended without asking for a command").into()));
+        for invocation in invocations {
+            invocation
+                .refuse(Verdict::NotStarted(failure.unwrap_or("it has ended without asking for a command").into()));
         }
     }
 

@@ -1,4 +1,4 @@
-//! The keys that have tasks or letters: found by key, by slot, and by their stage.
+//! The keys that have tasks or invocations: found by key, by slot, and by their stage.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,10 +17,10 @@ pub(super) enum Stage {
     Free,
     /// Like `Free`, but another task waits for it.
     Called,
-    /// The task has not asked for a letter yet.
+    /// The task has not asked for an invocation yet.
     Loading,
     Running,
-    /// The task gets no more letters, and waits for a turn to save.
+    /// The task gets no more invocations, and waits for a turn to save.
     Closing,
     Saving,
     /// Only a task that blocks its thread stays in this stage.

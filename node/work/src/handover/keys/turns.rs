@@ -20,7 +20,7 @@ const URGENT: Instant = Instant::ORIGIN;
 #[derive(Debug)]
 #[expect(clippy::exhaustive_enums, reason = "only the packages of Swimring use it")]
 pub enum Ended<L> {
-    /// It has failed to load. Its letters have to be refused, or they would start it again and again.
+    /// It has failed to load. Its invocations have to be refused, or they would start it again and again.
     Loading(Vec<L>),
     /// It was no longer wanted while it loaded.
     Unused,
@@ -72,7 +72,7 @@ impl<L: Posted> KeyTasks<L> {
     }
 
     pub(super) fn queue_to_load(&mut self, now: Instant, slot: usize) {
-        let is_called = self.table.entries[slot].mailbox.has_letter_from_actor();
+        let is_called = self.table.entries[slot].mailbox.has_invocation_from_actor();
         self.table.set_stage(slot, if is_called { Stage::Called } else { Stage::Free }, now);
     }
 
@@ -122,7 +122,7 @@ impl<L: Posted> KeyTasks<L> {
         self.shared_fence.get_or_insert_with(|| (self.fences.take_next(), now)).0
     }
 
-    /// The task asks for its first letter.
+    /// The task asks for its first invocation.
     pub fn handle_loaded(&mut self, now: Instant, task: TaskId) {
         let Some(entry) = self.table.entries.get_mut(task.slot) else { return };
         if entry.fence != task.fence || entry.stage() != Stage::Loading {
@@ -139,7 +139,7 @@ impl<L: Posted> KeyTasks<L> {
 
     fn close_if_idle(&mut self, now: Instant, slot: usize) {
         let entry = &self.table.entries[slot];
-        // Further letters do not keep a task that has stopped reading them.
+        // Further invocations do not keep a task that has stopped reading them.
         let used_at = entry.mailbox.busy_since().map_or(entry.used_at, |since| now.min(since + COMMAND_MAX));
         if used_at + self.limits.idle_after <= now {
             self.close(now, slot)
@@ -155,7 +155,7 @@ impl<L: Posted> KeyTasks<L> {
         }
     }
 
-    /// A task whose successor has letters saves before the others.
+    /// A task whose successor has invocations saves before the others.
     pub(super) fn hurry(&mut self, slot: usize) {
         if self.table.entries[slot].stage() == Stage::Closing {
             self.table.set_stage(slot, Stage::Closing, URGENT);
@@ -174,7 +174,7 @@ impl<L: Posted> KeyTasks<L> {
     pub(super) fn abort(&mut self, now: Instant, slot: usize, why: Abort) {
         self.table.set_stage(slot, Stage::Aborted, now);
         let entry = &mut self.table.entries[slot];
-        // The letters of a task that was only too slow to load fail with it.
+        // The invocations of a task that was only too slow to load fail with it.
         entry.is_unwanted = why != Abort::SlowLoad;
         self.actions.push_back(Action::Abort(TaskId { slot, fence: entry.fence }, why));
     }
@@ -184,7 +184,7 @@ impl<L: Posted> KeyTasks<L> {
         let entry = &mut self.table.entries[task.slot];
         debug_assert!(entry.fence == task.fence && entry.stage().has_task());
         let ended = match entry.stage() {
-            Stage::Loading | Stage::Aborted if !entry.is_unwanted => Ended::Loading(entry.mailbox.take_letters()),
+            Stage::Loading | Stage::Aborted if !entry.is_unwanted => Ended::Loading(entry.mailbox.take_invocations()),
             Stage::Loading => Ended::Unused,
             _ => Ended::Loaded,
         };

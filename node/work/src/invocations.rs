@@ -40,7 +40,7 @@ pub struct Envelope {
     pub not_before: Option<Duration>,
 }
 
-/// Decides whether a task gets a letter, or its sender takes it back.
+/// Decides whether a task gets an invocation, or its sender takes it back.
 #[derive(Clone, Debug, Default)]
 pub struct Ticket(Arc<AtomicBool>);
 
@@ -54,7 +54,7 @@ impl Ticket {
 /// A command in a mailbox. If it is dropped, it has not run, and its sender gets [`Verdict::Moved`].
 #[derive(Debug)]
 #[expect(clippy::exhaustive_structs, reason = "only the packages of Swimring use it")]
-pub struct Letter {
+pub struct Invocation {
     pub key: Bytes,
     pub body: Bytes,
     pub format: Format,
@@ -70,14 +70,14 @@ pub struct Letter {
     pub subscriber: Option<mpsc::Sender<Bytes>>,
 }
 
-impl Letter {
+impl Invocation {
     pub fn refuse(self, verdict: Verdict) {
         // This fails only if the sender no longer waits.
         _ = self.reply.send(Err(verdict));
     }
 }
 
-impl Posted for Letter {
+impl Posted for Invocation {
     fn is_stale(&self) -> bool {
         self.reply.is_closed()
     }
