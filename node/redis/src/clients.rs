@@ -24,8 +24,8 @@ use self::stream::Stream;
 use crate::clients::context::Redis;
 use crate::counts;
 
+mod awaiting_keys;
 mod backlog;
-mod blocked;
 mod buffers;
 mod calling;
 mod connection;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::stream::{BoxStream, unfold};
 
-use super::blocked;
+use super::awaiting_keys;
 use super::keyed::{Keyed, Origin};
 use super::pipeline::{Pipeline, Queued};
 use super::pubsub::{self, Subscriptions};
@@ -49,7 +49,7 @@ impl DirectClient {
     /// Runs a blocking command.
     pub async fn blocking(&self, name: &str, arguments: &[&str]) -> Reply {
         let result = match Blocking::parse(0, name, &words(arguments)) {
-            Ok(command) => blocked::run(self.origin(), command, std::future::pending()).await,
+            Ok(command) => awaiting_keys::run(self.origin(), command, std::future::pending()).await,
             Err(error) => Err(error.into()),
         };
         result.unwrap_or_else(Answer::into_reply)

@@ -8,7 +8,7 @@ use crate::clients::keyed::{Keyed, Step};
 use crate::clients::list::Stage;
 use crate::clients::pipeline::Queued;
 use crate::clients::pubsub::message_of;
-use crate::clients::{blocked, scripts, sets};
+use crate::clients::{awaiting_keys, scripts, sets};
 use crate::commands::blocking::{Blocking, Wait, streams_as_map};
 use crate::commands::refusal::{Answer, Answered};
 use crate::commands::reply::Reply;
@@ -147,7 +147,8 @@ impl Session {
         let last_stage = if self.expects_notice() { Stage::Announces } else { Stage::ClosesAfterAnswers };
         let answers_with_map = self.is_resp3 && command.is_read();
         let answer =
-            blocked::run(self.origin(), command, self.shared.clients.end_of_waiting(&self.client, last_stage)).await?;
+            awaiting_keys::run(self.origin(), command, self.shared.clients.end_of_waiting(&self.client, last_stage))
+                .await?;
         Ok(if answers_with_map { streams_as_map(answer) } else { answer })
     }
 }
