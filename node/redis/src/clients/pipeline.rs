@@ -144,6 +144,7 @@ impl Pipeline {
     pub(super) async fn advance(&mut self, origin: Origin<'_>) -> Vec<Answer> {
         let mut answer_bytes = 0;
         loop {
+            self.assert_invariants();
             let end = self.window.map_or(usize::MAX, |window| self.returned_requests + window);
             let due = self.units.partition_point(|unit| unit.request < end);
             if due == 0 {
@@ -154,6 +155,23 @@ impl Pipeline {
             if self.window != window {
                 answer_bytes = 0;
             }
+        }
+    }
+
+    fn assert_invariants(&self) {
+        if !cfg!(debug_assertions) {
+            return;
+        }
+        assert_eq!(self.sources.len(), self.answers.len(), "each part has room for its answer");
+        assert!(self.window != Some(0), "some request may always run");
+        assert!(self.findings.failed_before.is_some() == self.refusal.is_some(), "each failure has its refusal");
+        // The units of a window are enough. A long pipeline may run one request at a time.
+        let next = &self.units[..self.units.len().min(FEW_REQUESTS)];
+        assert!(next.is_sorted_by_key(|unit| (unit.request, unit.number)), "units stay in the order of their requests");
+        let open_requests = self.returned_requests..self.returned_requests + self.requests.len();
+        for unit in next {
+            assert!(open_requests.contains(&unit.request), "no reply is returned before its request has run");
+            assert!(unit.parts.iter().all(|part| *part >= self.returned_answers), "no answer is taken too early");
         }
     }
 

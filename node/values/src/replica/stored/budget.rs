@@ -160,6 +160,19 @@ impl Budget {
         let resident = resident_bytes.filter(|_| self.covers_process).unwrap_or(0);
         self.other_bytes = other_bytes;
         self.uncounted_bytes = resident.saturating_sub(counted);
+        self.assert_invariants();
+    }
+
+    fn assert_invariants(self) {
+        let levels = [Level::Clients, Level::HalfReserve, Level::WholeReserve];
+        debug_assert!(
+            levels.map(|level| self.limit(level)).is_sorted(),
+            "what a client may write fits into each reserve"
+        );
+        debug_assert!(
+            self.counted_max(Level::WholeReserve) + self.client_bytes_max() <= self.room(),
+            "the entries and the buffers of clients fit together"
+        );
     }
 
     /// For what has shrunk since [`follow`](Self::follow).

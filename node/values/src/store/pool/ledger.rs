@@ -5,6 +5,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+/// With more accounts, a check of all of them after each decision would take too long.
+const ACCOUNTS_CHECKED_MAX: usize = 64;
+
 /// What memory is for. A request that holds some at one stage waits only for the same or a later one.
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 #[expect(clippy::exhaustive_enums, reason = "only the packages of Swimring use it")]
@@ -118,7 +121,30 @@ impl Ledger {
 
     /// Grants a request, or displaces a stalled account. Returns that account.
     pub(super) fn poll_decision(&mut self) -> Option<Account> {
-        self.grant().or_else(|| self.displace())
+        let decision = self.grant().or_else(|| self.displace());
+        if decision.is_none() {
+            self.assert_invariants();
+        }
+        decision
+    }
+
+    /// These hold once no decision is left.
+    fn assert_invariants(&self) {
+        if !cfg!(debug_assertions) {
+            return;
+        }
+        for (account, _) in Stage::WAITING.into_iter().filter_map(|stage| self.first_waiting(stage)) {
+            assert!(!self.is_oldest(account), "the oldest account of a stage never waits");
+        }
+        assert!(
+            self.displaced.is_none_or(|account| self.stalled.contains(&account)),
+            "only a stalled client is displaced"
+        );
+        if self.held.len() <= ACCOUNTS_CHECKED_MAX {
+            assert_eq!(self.taken, self.held.values().sum::<usize>(), "all memory belongs to an account");
+            let mut listed = self.wanted.keys().chain(&self.stalled);
+            assert!(listed.all(|account| self.held.contains_key(account)), "a closed account neither waits nor stalls");
+        }
     }
 
     fn grant(&mut self) -> Option<Account> {
