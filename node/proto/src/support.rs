@@ -239,7 +239,15 @@ impl Support {
 
     fn follow_regime(&mut self, now: Instant, context: Context<'_>) {
         let needed_support = self.regime.needs_support();
+        let had_lease = self.regime.has_lease();
         let served_until = self.regime.follow(now, context);
+        if !had_lease && self.regime.has_lease() {
+            // A suspicion from a time without a majority has stopped no lease.
+            let suspects = context.membership.roster().iter().filter(|(_, member)| member.state == State::Suspect);
+            for (suspect, _) in suspects {
+                self.countdowns.begin(now, suspect);
+            }
+        }
         match (needed_support, self.regime.needs_support()) {
             (false, true) => {
                 self.holding.begin(served_until);

@@ -23,6 +23,7 @@ fn a_key_has_one_owner_beside_members_that_get_no_verdicts() {
     let plans = [
         ("older-release-makes-two-owners", 5028),
         ("joiner-beside-a-cut-owner-with-timers", 7_321_533),
+        ("node-returns-with-old-suspicions-with-timers", 7_401_157),
         ("member-without-the-rule-makes-two-owners", 0),
     ];
     for (name, seed) in plans {
