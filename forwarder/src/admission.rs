@@ -3,8 +3,9 @@
 //! All rules that protect a caller are checked in one place and in one order. The numbers of refused attempts are
 //! remembered too, so that a late duplicate of one does not run.
 
+use alloc::collections::BTreeMap;
+
 use swimring_membership::codec::Blob;
-use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Instance, Instant, NodeId};
 
 use crate::call::HOPS_MAX;
@@ -175,9 +176,9 @@ impl Running {
 pub struct Admission {
     me: Instance,
     limits: Limits,
-    callers: OrderedMap<Instance, Caller>,
+    callers: BTreeMap<Instance, Caller>,
     /// The running calls of each peer, from all its processes together: a peer could claim to be many processes.
-    by_peer: OrderedMap<NodeId, Running>,
+    by_peer: BTreeMap<NodeId, Running>,
     running: Running,
     pace: Pace,
     leaving: bool,
@@ -192,8 +193,8 @@ impl Admission {
         Self {
             me,
             limits,
-            callers: OrderedMap::new(),
-            by_peer: OrderedMap::new(),
+            callers: BTreeMap::new(),
+            by_peer: BTreeMap::new(),
             running: Running::default(),
             pace: Pace::default(),
             leaving: false,
@@ -392,9 +393,8 @@ mod tests {
 
     use swimring_membership::codec::Slice;
 
-    use crate::wire::Scope;
-
     use super::*;
+    use crate::wire::Scope;
 
     const NOW: Instant = Instant::from_millis(1_000);
     const ME: Instance = Instance { node: NodeId::from_u128(1), life: 10 };

@@ -3,7 +3,7 @@
 //! A caller numbers its attempts at one owner without gaps, and tells the lowest number that it still waits for. The
 //! numbers that were seen are kept as ranges (runs), and each run takes one entry.
 
-use swimring_membership::ordered::OrderedMap;
+use alloc::collections::BTreeMap;
 
 /// Most runs that are kept. If a caller leaves more gaps, the lowest gap is closed: its numbers count as seen.
 const RUNS_MAX: usize = 4_096;
@@ -13,7 +13,7 @@ const RUNS_MAX: usize = 4_096;
 pub struct Window {
     floor: u64,
     /// From the first to the last number of each run, both inclusive. Adjacent runs are merged.
-    runs: OrderedMap<u64, u64>,
+    runs: BTreeMap<u64, u64>,
 }
 
 impl Window {

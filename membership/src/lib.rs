@@ -40,8 +40,6 @@ mod impairment;
 mod members;
 mod membership;
 mod offers;
-#[doc(hidden)]
-pub mod ordered;
 mod record;
 mod rng;
 mod roster;

@@ -26,7 +26,7 @@ mod suspicion;
 mod turns;
 mod updates;
 
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 
@@ -54,7 +54,6 @@ pub(crate) use self::suspicion::scaled_to_cluster;
 use self::updates::{LEAP_EVERY, LEAPS_AT_ONCE};
 use crate::codec::Malformed;
 use crate::event::{Event, Stats};
-use crate::ordered::OrderedMap;
 use crate::record::{InvalidProfile, Reader, RecordCache};
 use crate::rumours::{Rumours, record_update};
 use crate::timers::Timers;
@@ -181,7 +180,7 @@ pub struct Membership {
     me: LocalNode,
     roster: Roster,
     rumours: Rumours,
-    suspicions: OrderedMap<NodeId, Suspicion>,
+    suspicions: BTreeMap<NodeId, Suspicion>,
     leases: Leases,
     observer_reports: ObserverReports,
     overlay: Overlay,
@@ -229,7 +228,7 @@ impl Membership {
             me,
             roster,
             rumours: Rumours::default(),
-            suspicions: OrderedMap::new(),
+            suspicions: BTreeMap::new(),
             leases: Leases::default(),
             last_heard: LastHeard::default(),
             health: 0,

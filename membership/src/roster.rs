@@ -3,15 +3,14 @@
 //! Updates may arrive in any order and any number of times: the same set of updates always leads to the same table. The
 //! table has no timeouts and sends nothing.
 
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
-use crate::codec;
 use crate::members::Members;
-use crate::ordered::OrderedMap;
 use crate::wire::Belief;
-use crate::{Incarnation, Instant, NodeId, Offers, Phase, Record};
+use crate::{Incarnation, Instant, NodeId, Offers, Phase, Record, codec};
 
 /// What a node believes of a member, from the least to the most final state.
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
@@ -145,7 +144,7 @@ impl Rank {
 #[derive(Clone, Debug, Default)]
 pub struct Roster {
     members: Members,
-    tombstones: OrderedMap<NodeId, Tombstone>,
+    tombstones: BTreeMap<NodeId, Tombstone>,
     digest: u128,
     counts: [usize; 4],
     version: u64,

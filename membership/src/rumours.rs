@@ -3,10 +3,10 @@
 //! Infection-style dissemination (SWIM §4.1): the rumour that was sent least often goes first, then the most severe,
 //! then the oldest. Confirmations of one suspicion by different members are separate rumours, so none replaces another.
 
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 use crate::codec::Blob;
-use crate::ordered::{OrderedMap, OrderedSet};
 use crate::wire::{Update, update_bytes};
 use crate::{Incarnation, Instant, NodeId, Record};
 
@@ -50,9 +50,9 @@ struct Priority {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Rumours {
     /// By number, in the order of arrival.
-    rumours: OrderedMap<u64, Rumour>,
-    by_key: OrderedMap<Key, u64>,
-    order: OrderedSet<Priority>,
+    rumours: BTreeMap<u64, Rumour>,
+    by_key: BTreeMap<Key, u64>,
+    order: BTreeSet<Priority>,
     /// The number of the next rumour.
     next_number: u64,
     /// The rumours in the message that the driver is sending now.

@@ -1,21 +1,23 @@
 //! A table of deadlines for a state machine, at most one per key.
 
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeMap, VecDeque};
 
 use crate::Instant;
-use crate::ordered::OrderedMap;
 
 /// Deadlines by key. The driver waits for the earliest one.
 #[derive(Clone, Debug)]
 pub struct Timers<K> {
-    deadlines: OrderedMap<K, Instant>,
+    deadlines: BTreeMap<K, Instant>,
     /// Sorted, the earliest first. A deque, because most changes are near either end and move few items.
     order: VecDeque<(Instant, K)>,
 }
 
+// The released bound. Because of the `BTreeMap`, the automatic one would require `K: RefUnwindSafe`.
+impl<K: core::panic::UnwindSafe> core::panic::UnwindSafe for Timers<K> {}
+
 impl<K: Ord + Copy> Default for Timers<K> {
     fn default() -> Self {
-        Self { deadlines: OrderedMap::new(), order: VecDeque::new() }
+        Self { deadlines: BTreeMap::new(), order: VecDeque::new() }
     }
 }
 

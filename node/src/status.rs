@@ -4,7 +4,6 @@
 use std::ops::{Deref, DerefMut};
 
 use serde::{Deserialize, Serialize};
-use swimring_membership::ordered::sort_by_key;
 use swimring_proto::report::DataCounts;
 use swimring_proto::survey::{Death, Survey, SurveyedMember};
 use swimring_proto::wording::{duration, names};
@@ -195,7 +194,7 @@ impl Assessment {
             let cause = Problem { severity: Severity::Error, ..found.remove(at) };
             put_first(&mut found, cause, "correct the seeds first");
         }
-        sort_by_key(&mut found, |problem| problem.severity);
+        found.sort_by_key(|problem| problem.severity);
         found
     }
 

@@ -3,13 +3,12 @@
 //! Addresses outlive the members' rows, so that a partition of any length can heal. Their number is limited, and the
 //! member lost first is dropped first.
 
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 
 use super::purpose::Purpose;
 use super::{Destination, Membership, Outgoing, Timer};
-use crate::ordered::OrderedMap;
 use crate::wire::Message;
 use crate::{Instant, Member, NodeId, Peer, Rng};
 
@@ -30,7 +29,7 @@ pub(super) struct Contacts {
     rounds: usize,
     rounds_since_lost: usize,
     /// The member found at each seed's address. While it is there, the seed is not absent.
-    at_seeds: OrderedMap<SocketAddr, NodeId>,
+    at_seeds: BTreeMap<SocketAddr, NodeId>,
     rng: Rng,
 }
 
@@ -41,7 +40,7 @@ impl Contacts {
             latest: VecDeque::new(),
             rounds: 0,
             rounds_since_lost: 0,
-            at_seeds: OrderedMap::new(),
+            at_seeds: BTreeMap::new(),
             rng,
         }
     }

@@ -3,11 +3,11 @@
 //! A probe whose target has answered only through a helper has found such a member. Between two probes of the target,
 //! the application can ask for a search ([`Membership::find_detour`]).
 
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::{Delivery, Membership, Outgoing, Timer};
-use crate::ordered::{OrderedMap, OrderedSet, sort_by_key};
 use crate::token_bucket::TokenBucket;
 use crate::{Backoff, Formats, Instant, Member, NodeId, Peer, Rng};
 
@@ -41,7 +41,7 @@ struct Detour {
 struct Search {
     target: Peer,
     seq: u32,
-    asked: OrderedSet<NodeId>,
+    asked: BTreeSet<NodeId>,
     /// Whether the search has ended. It is kept for a while, so that the next one does not follow at once.
     is_over: bool,
 }
@@ -49,8 +49,8 @@ struct Search {
 /// The known detours, and the searches in progress.
 #[derive(Debug)]
 pub(super) struct Detours {
-    found: OrderedMap<NodeId, Detour>,
-    searches: OrderedMap<NodeId, Search>,
+    found: BTreeMap<NodeId, Detour>,
+    searches: BTreeMap<NodeId, Search>,
     /// Limits the members that are asked.
     requests: TokenBucket,
     /// Rises with every change of `found`.
@@ -61,7 +61,7 @@ pub(super) struct Detours {
 impl Detours {
     pub(super) fn new(rng: Rng) -> Self {
         let requests = TokenBucket::new(ASKED_IN_A_ROW, ASKED_EVERY);
-        Self { found: OrderedMap::new(), searches: OrderedMap::new(), requests, version: 0, rng }
+        Self { found: BTreeMap::new(), searches: BTreeMap::new(), requests, version: 0, rng }
     }
 }
 
@@ -156,8 +156,8 @@ impl Membership {
     /// The next members to ask for a way to `id`: those through which this node reaches others, because a broken network may have
     /// only one bridge. Otherwise first those that are connected to `id`, and then random ones among those connected to this node.
     /// Members that do not answer this node either come last.
-    fn pick_helpers(&mut self, id: NodeId, asked: &OrderedSet<NodeId>) -> Vec<Peer> {
-        let bridges: OrderedSet<NodeId> = self.detours.found.values().map(|detour| detour.through).collect();
+    fn pick_helpers(&mut self, id: NodeId, asked: &BTreeSet<NodeId>) -> Vec<Peer> {
+        let bridges: BTreeSet<NodeId> = self.detours.found.values().map(|detour| detour.through).collect();
         let observers = self.observer_reports.observers_of(id, &self.roster);
         let neighbours = self.overlay.neighbour_ids(&self.roster);
         let mut groups = [Vec::from_iter(bridges), observers, neighbours];
@@ -172,7 +172,7 @@ impl Membership {
         let asks_only_bridges = asked.is_empty() && !groups[0].is_empty();
         let count = if asks_only_bridges { ASKED_FIRST.min(groups[0].len()) } else { asked.len() * 2 + ASKED_FIRST };
         let mut candidates = Vec::from_iter(groups.into_iter().flatten().filter(is_eligible));
-        sort_by_key(&mut candidates, |candidate| self.detours.found.contains_key(candidate));
+        candidates.sort_by_key(|candidate| self.detours.found.contains_key(candidate));
         let mut helpers: Vec<NodeId> = Vec::with_capacity(count);
         for helper in candidates {
             if helpers.len() < count && !helpers.contains(&helper) {
@@ -225,7 +225,7 @@ impl Membership {
         let Some(search) = self.detours.searches.get_mut(&id).filter(|search| !search.is_over) else { return false };
         // Answers of helpers that are still in flight no longer count.
         search.is_over = true;
-        search.asked = OrderedSet::new();
+        search.asked = BTreeSet::new();
         self.timers.set(Timer::Detour(id), now + SEARCH_AGAIN_AFTER);
         true
     }

@@ -1,12 +1,11 @@
 //! When joiners that have met only each other may found a cluster, although their other seeds could be one.
 
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 use core::time::Duration;
 
 use super::Membership;
-use crate::ordered::OrderedMap;
 use crate::{Instant, Member, NodeId};
 
 /// How long joiners wait for silent seeds. A network policy or a route can take some seconds to admit a new machine.
@@ -38,12 +37,12 @@ pub(super) struct Founder {
     /// 0: the node waits for each silent seed.
     expected: usize,
     /// The node that has answered at each seed's address, which may not be the one that it advertises.
-    at_seeds: OrderedMap<SocketAddr, NodeId>,
+    at_seeds: BTreeMap<SocketAddr, NodeId>,
     founded_without: BTreeSet<SocketAddr>,
     /// The seeds that were silent while this node joined. Discovery drops a member of their cluster while it restarts.
     once_silent: BTreeSet<SocketAddr>,
     /// The attempt to join in which each seed has last refused this node.
-    refusals: OrderedMap<SocketAddr, u32>,
+    refusals: BTreeMap<SocketAddr, u32>,
     /// When the last member of a cluster stops waiting for its seeds.
     continues_at: Option<Instant>,
 }

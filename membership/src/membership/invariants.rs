@@ -1,9 +1,10 @@
 //! What must hold for membership after each step. Builds with debug assertions check it.
 
+use alloc::collections::BTreeSet;
+
 use super::purpose::Purpose;
 use super::{Membership, Timer};
 use crate::State;
-use crate::ordered::OrderedSet;
 
 impl Membership {
     /// Checks the invariants once in as many steps as there are members, so that the cost per step is constant.
@@ -70,7 +71,7 @@ impl Membership {
 
     fn assert_suspicions(&self) {
         assert_eq!(self.suspicions.len(), self.roster.count(State::Suspect), "each suspect has a suspicion");
-        let mut final_probes = OrderedSet::new();
+        let mut final_probes = BTreeSet::new();
         for (_, target, purpose) in self.prober.in_flight() {
             if let Purpose::FinalProbe { incarnation } = purpose {
                 final_probes.insert((target, incarnation));

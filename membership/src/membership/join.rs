@@ -1,5 +1,6 @@
 //! Joining a cluster through its seeds, and admitting joiners without giving one name to two live processes.
 
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 
@@ -8,7 +9,6 @@ use super::purpose::Purpose;
 use super::{Destination, Membership, Outgoing, Timer};
 use crate::codec::{Blob, Malformed};
 use crate::event::Event;
-use crate::ordered::{OrderedMap, OrderedSet};
 use crate::roster::{Admitted, Roster};
 use crate::rumours::Rumours;
 use crate::wire::{Message, ROWS_MAX, RowBody};
@@ -36,11 +36,11 @@ pub(super) struct Joiner {
     pub(super) attempts: u32,
     turn: usize,
     /// When a connection to a seed was made on which it has not answered yet.
-    connected_at: OrderedMap<Peer, Instant>,
+    connected_at: BTreeMap<Peer, Instant>,
     /// The parts of each seed's member list that have arrived so far.
-    lists: OrderedMap<Peer, (u64, OrderedSet<u16>)>,
+    lists: BTreeMap<Peer, (u64, BTreeSet<u16>)>,
     /// The seeds that have sent parts since the last attempt. They are not asked again while their lists arrive.
-    sending: OrderedSet<SocketAddr>,
+    sending: BTreeSet<SocketAddr>,
     rng: Rng,
 }
 
@@ -80,9 +80,9 @@ impl Joiner {
             founder: Founder::default(),
             attempts: 0,
             turn: 0,
-            connected_at: OrderedMap::new(),
-            lists: OrderedMap::new(),
-            sending: OrderedSet::new(),
+            connected_at: BTreeMap::new(),
+            lists: BTreeMap::new(),
+            sending: BTreeSet::new(),
             rng,
         }
     }
@@ -95,7 +95,7 @@ impl Joiner {
         let (held, seen) = self.lists.entry(from).or_default();
         if *held != list {
             *held = list;
-            *seen = OrderedSet::new();
+            *seen = BTreeSet::new();
         }
         if seen.insert(part) && self.seeds.contains(&from.address) {
             self.sending.insert(from.address);

@@ -3,10 +3,10 @@
 //! Either the removal waits for that, or the removed member remains a *leaseholder* for so long. Then only those wait
 //! who need exclusion. A timer ends such a lease, or the verdict of the voters that the driver reports.
 
+use alloc::collections::{BTreeMap, BTreeSet};
 use core::time::Duration;
 
 use super::{Membership, Timer};
-use crate::ordered::{OrderedMap, OrderedSet};
 use crate::{BaseLease, Formats, Instant, Member, Members, NodeId, State};
 
 /// What a member may still do under its lease.
@@ -29,9 +29,9 @@ pub(super) struct Leases {
     /// See [`Membership::enforce_suspicion_floor`].
     enforces_floor: bool,
     /// The removed members whose timers run.
-    timed: OrderedSet<NodeId>,
+    timed: BTreeSet<NodeId>,
     /// The removed members that the voters have not cleared.
-    uncleared: OrderedMap<NodeId, LeaseScope>,
+    uncleared: BTreeMap<NodeId, LeaseScope>,
     /// Whether the timers are ignored.
     trusts_voters: bool,
 }
@@ -77,7 +77,7 @@ impl Membership {
     /// Takes the removed members that the voters have not cleared. If the voters are trusted, no timer has to end too.
     /// Returns whether anything has changed.
     #[doc(hidden)]
-    pub fn follow_voters(&mut self, uncleared: OrderedMap<NodeId, LeaseScope>, are_trusted: bool) -> bool {
+    pub fn follow_voters(&mut self, uncleared: BTreeMap<NodeId, LeaseScope>, are_trusted: bool) -> bool {
         let has_changed = self.leases.trusts_voters != are_trusted || self.leases.uncleared != uncleared;
         if has_changed {
             self.leases.uncleared = uncleared;

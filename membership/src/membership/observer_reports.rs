@@ -2,6 +2,7 @@
 //!
 //! In a large cluster, a node believes the majority of a member's observers instead of probing the member itself.
 
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -9,7 +10,6 @@ use super::overlay::{self, Observers};
 use super::probe::NON_NEIGHBOUR_PROBES_MAX;
 use super::suspicion::Suspicion;
 use super::{Membership, Timer};
-use crate::ordered::OrderedMap;
 use crate::wire::{MARKS_MAX, Update};
 use crate::{Incarnation, Instant, NodeId, Roster, State};
 
@@ -21,9 +21,9 @@ const REPORTS_MIN: usize = 2;
 /// The reports about each member.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ObserverReports {
-    held: OrderedMap<NodeId, Report>,
+    held: BTreeMap<NodeId, Report>,
     /// When recently joined processes joined. Old entries are removed now and then.
-    newcomers: OrderedMap<NodeId, Instant>,
+    newcomers: BTreeMap<NodeId, Instant>,
     /// When old entries were last removed from `newcomers`.
     swept_at: Instant,
     /// Replaces [`overlay::observers`] if set.

@@ -4,6 +4,7 @@
 //! asks helpers and pings once more on a stream. A failed probe counts only if this node has no reason to doubt itself
 //! (see `on_probe_timeout`).
 
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -14,7 +15,6 @@ use super::relay::Relay;
 use super::suspicion::Suspicion;
 use super::turns::Turns;
 use super::{Delivery, Membership, Outgoing, Timer};
-use crate::ordered::OrderedMap;
 use crate::wire::{Belief, Header};
 use crate::{Incarnation, Instant, NodeId, Peer, Rng, State};
 
@@ -63,10 +63,10 @@ struct Probe {
 pub(super) struct Prober {
     turns: Turns,
     seq: u32,
-    probes: OrderedMap<u32, Probe>,
-    pub(super) relays: OrderedMap<u32, Relay>,
-    round_trips: OrderedMap<NodeId, Duration>,
-    short_probes: OrderedMap<NodeId, ShortProbe>,
+    probes: BTreeMap<u32, Probe>,
+    pub(super) relays: BTreeMap<u32, Relay>,
+    round_trips: BTreeMap<NodeId, Duration>,
+    short_probes: BTreeMap<NodeId, ShortProbe>,
     /// How many rounds were skipped since the last probe because of poor local health.
     skipped_rounds: u32,
     /// The time of the last round, skipped ones included.
@@ -96,10 +96,10 @@ impl Prober {
         Self {
             turns: Turns::new(rng),
             seq,
-            probes: OrderedMap::new(),
-            relays: OrderedMap::new(),
-            round_trips: OrderedMap::new(),
-            short_probes: OrderedMap::new(),
+            probes: BTreeMap::new(),
+            relays: BTreeMap::new(),
+            round_trips: BTreeMap::new(),
+            short_probes: BTreeMap::new(),
             skipped_rounds: 0,
             last_round_at: Instant::ORIGIN,
             search_width: 0,

@@ -4,7 +4,7 @@
 //! peer considers a member dead that is alive here, the member is probed so that it can refute. A member that is
 //! unknown or lost here is listed only after it has answered this node.
 
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -12,7 +12,6 @@ use super::join::split_rows;
 use super::purpose::Purpose;
 use super::{Membership, Timer};
 use crate::codec::Blob;
-use crate::ordered::{OrderedMap, OrderedSet};
 use crate::roster::Admitted;
 use crate::wire::{Message, RANGES_MAX, ROWS_MAX, Range, RowBody, SUMMARIES_MAX, Summary};
 use crate::{Incarnation, Instant, Member, NodeId, Peer, Record, State};
@@ -42,15 +41,15 @@ struct Differing {
 /// Tracks which peers' views differ and since when, and which joiners wait for a name.
 #[derive(Debug, Default)]
 pub(super) struct Reconciler {
-    differing: OrderedMap<NodeId, Differing>,
+    differing: BTreeMap<NodeId, Differing>,
     /// The digests of other views and when each was first seen, the oldest first.
     other_digests: VecDeque<(u128, Instant)>,
-    pub(super) claims: OrderedMap<NodeId, Record>,
+    pub(super) claims: BTreeMap<NodeId, Record>,
     /// Records that were announced because they are too long for a datagram, and that this node has requested, with the time
     /// after which it may ask again. They are treated like rumours when they arrive.
-    announced: OrderedMap<NodeId, (Incarnation, Instant)>,
+    announced: BTreeMap<NodeId, (Incarnation, Instant)>,
     /// The incarnations at which this node had removed members that are present again, until it has told them.
-    untold_removals: OrderedMap<NodeId, Incarnation>,
+    untold_removals: BTreeMap<NodeId, Incarnation>,
 }
 
 impl Reconciler {
@@ -225,7 +224,7 @@ impl Membership {
     /// Handles the list of the peer's members in some ranges. Sends rows that the peer lacks and requests those that
     /// are missing here.
     pub(super) fn on_summaries(&mut self, now: Instant, from: Peer, ranges: &[(NodeId, NodeId)], theirs: &[Summary]) {
-        let listed: OrderedMap<NodeId, &Summary> = theirs.iter().map(|summary| (summary.id, summary)).collect();
+        let listed: BTreeMap<NodeId, &Summary> = theirs.iter().map(|summary| (summary.id, summary)).collect();
         let mut rows = Vec::new();
         let mut want = Vec::new();
         let mut unlisted = Vec::new();
@@ -316,7 +315,7 @@ impl Membership {
     }
 
     pub(super) fn on_want(&mut self, from: Peer, ids: &[NodeId]) {
-        let once: OrderedSet<NodeId> = ids.iter().copied().collect();
+        let once: BTreeSet<NodeId> = ids.iter().copied().collect();
         let rows: Vec<RowBody> = once.into_iter().filter_map(|id| self.row(id)).collect();
         if !rows.is_empty() {
             self.send_rows(from, rows);

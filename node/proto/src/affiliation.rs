@@ -3,12 +3,11 @@
 //! The token only says who *may* be a member. A cluster also has an identity, which the two ends of each gossip connection
 //! compare in their hellos. This file keeps the node's own; `admission` decides whom it connects to.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Instant, Name};
 
 pub(crate) use self::admission::Meeting;
@@ -117,7 +116,7 @@ pub(crate) struct Affiliation {
     /// Until when a displaced node admits only its seeds.
     awaits_seeds_until: Instant,
     prefers_seeds_until: Instant,
-    acquaintances: OrderedMap<ConnId, Acquaintance>,
+    acquaintances: BTreeMap<ConnId, Acquaintance>,
     refusals: Refusals,
     /// Whether the remembered addresses are those of another cluster, and the driver has not heard that yet.
     has_obsolete_contacts: bool,
@@ -156,7 +155,7 @@ impl Affiliation {
             own_founding,
             awaits_seeds_until: now + NEW_SEEDS_AWAITED_FOR,
             prefers_seeds_until: if has_seeds { now + OWN_SEEDS_PREFERRED_FOR } else { now },
-            acquaintances: OrderedMap::new(),
+            acquaintances: BTreeMap::new(),
             refusals: Refusals::default(),
             has_obsolete_contacts: false,
             outbox: VecDeque::new(),

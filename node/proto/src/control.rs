@@ -3,12 +3,11 @@
 //! Composes [`Membership`] and [`Peers`]. Decides which connection a message takes, which messages wait for a dial, and
 //! which peers stay connected.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use swimring_membership::codec::Malformed;
-use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{
     Config, Delivery, Destination, Event, Instance, Instant, InvalidProfile, Loss, Membership, NodeId, Peer, Phase,
     Rng, Start, State, StopStage, Timers, Transmit,
@@ -91,7 +90,7 @@ pub struct Control {
     announced: Option<Announcement>,
     /// When the majority rule has something to do.
     majority_due: Option<Instant>,
-    waiting: OrderedMap<Target, Vec<(Delivery, Vec<u8>)>>,
+    waiting: BTreeMap<Target, Vec<(Delivery, Vec<u8>)>>,
     ready: VecDeque<(ConnId, Delivery, Vec<u8>)>,
     events: VecDeque<ControlEvent>,
     rng: Rng,
@@ -169,7 +168,7 @@ impl Control {
             eligibility: Eligibility::new(),
             announced: Some(Announcement::first()),
             majority_due: None,
-            waiting: OrderedMap::new(),
+            waiting: BTreeMap::new(),
             ready: VecDeque::new(),
             events: VecDeque::new(),
         })

@@ -4,10 +4,9 @@
 //! witnesses that do not answer on the port for calls. If these say by gossip that their own calls work, the port is
 //! blocked. Only the node itself decides, and tells the others in its record.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Fault, Impairment, Instant, NodeId};
 
 pub(crate) use self::message::Message;
@@ -58,7 +57,7 @@ pub(crate) struct Ejection {
     heartbeat_due: Option<Instant>,
     /// The heartbeats that were missed since the runtime last made progress. A pause of the process adds only one.
     missed: u32,
-    accusations: OrderedMap<NodeId, Accusations>,
+    accusations: BTreeMap<NodeId, Accusations>,
     /// The number of the last heartbeat. Only answers to its questions count, so none that a partition has held up.
     round: u32,
     outbox: VecDeque<(NodeId, Message)>,

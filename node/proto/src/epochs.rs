@@ -2,7 +2,6 @@
 #![expect(clippy::exhaustive_structs, clippy::exhaustive_enums, reason = "only the packages of Swimring use them")]
 
 use serde::{Deserialize, Serialize};
-use swimring_membership::ordered::sort_by_key;
 use swimring_membership::{Instance, Member, NodeId, Profile, codec};
 use swimring_ring::RingMember;
 
@@ -159,7 +158,7 @@ impl Lists {
     fn list(&self, epoch: Epoch, copies: u8) -> List {
         let is_in_it = |tenure: &&Tenure| tenure.from <= epoch && tenure.until.is_none_or(|until| epoch < until);
         let mut owners: Vec<Owner> = self.tenures.iter().filter(is_in_it).map(|tenure| tenure.owner.clone()).collect();
-        sort_by_key(&mut owners, |owner| owner.process.node);
+        owners.sort_by_key(|owner| owner.process.node);
         List { epoch, copies, owners }
     }
 

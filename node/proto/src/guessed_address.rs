@@ -1,10 +1,10 @@
 //! When a node that has guessed its address guesses again. An address that an operator has named never gets here.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
 use swimring_membership::Instant;
-use swimring_membership::ordered::{OrderedSet, sort_by_key};
 
 /// For how long members must fail to dial a node before it tries its next address. Two tests of its ports fit into that.
 const UNREACHED_FOR: Duration = Duration::from_secs(10);
@@ -28,7 +28,7 @@ pub struct Observation {
 #[derive(Debug, Default)]
 pub struct Guess {
     /// The routes to the seeds at the last observation.
-    to_seeds: Option<OrderedSet<IpAddr>>,
+    to_seeds: Option<BTreeSet<IpAddr>>,
     unreached_since: Option<Instant>,
 }
 
@@ -64,7 +64,7 @@ impl Guess {
 
     /// Returns whether the routes to the seeds have just changed, so that none begins at the advertised address.
     fn follow_routes(&mut self, observation: &Observation) -> bool {
-        let routes = OrderedSet::from_iter(observation.to_seeds.iter().copied());
+        let routes = BTreeSet::from_iter(observation.to_seeds.iter().copied());
         let lead_elsewhere = !routes.is_empty() && !routes.contains(&observation.present);
         let have_changed = self.to_seeds.as_ref().is_some_and(|before| *before != routes);
         self.to_seeds = Some(routes);
@@ -75,14 +75,14 @@ impl Guess {
 impl Observation {
     /// The addresses worth advertising, the best first. Link-local ones count only if the node has no other.
     fn candidates(&self) -> Vec<IpAddr> {
-        let mut seen = OrderedSet::new();
+        let mut seen = BTreeSet::new();
         let routes = self.to_seeds.iter().chain(&self.to_members).copied();
         let mut candidates = Vec::from_iter(routes.filter(|address| !address.is_loopback() && seen.insert(*address)));
         let has_better = candidates.iter().any(|address| !is_link_local(*address));
         if has_better || self.is_local && !is_link_local(self.present) {
             candidates.retain(|address| !is_link_local(*address));
         }
-        sort_by_key(&mut candidates, |address| address.is_ipv4() != self.present.is_ipv4());
+        candidates.sort_by_key(|address| address.is_ipv4() != self.present.is_ipv4());
         candidates
     }
 }

@@ -5,12 +5,12 @@
 //! ([`NeverSent`]). It knows no streams: the driver writes what [`Link::take`], [`Link::take_large`] and
 //! [`Link::take_duplex`] return.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use swimring_forwarder::wire::{Frame, InDoubt, Prefix};
 use swimring_forwarder::{NeverSent, Unsent};
 use swimring_membership::codec::Malformed;
-use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Instance, Instant};
 
 pub use self::attempts::{Arrival, CutOff, Opening, Outbound, Payload};
@@ -90,7 +90,7 @@ pub struct Link<T, B> {
     /// Whether a call or an answer goes next, if large frames of both kinds wait. Alternates.
     calls_first: bool,
     queued: Queues<T, B>,
-    pending: OrderedMap<u64, Pending<T>>,
+    pending: BTreeMap<u64, Pending<T>>,
     /// The earliest time at which a deadline passes or a connection has to be checked.
     earliest: Option<Instant>,
     /// Steps since the invariants were last checked.
@@ -118,7 +118,7 @@ impl<T, B: AsRef<[u8]> + Clone> Link<T, B> {
             next_seq: now.as_nanos() / 1_000 + 1,
             calls_first: false,
             queued: Queues::default(),
-            pending: OrderedMap::new(),
+            pending: BTreeMap::new(),
             earliest: None,
             unchecked_steps: 0,
             waits: Waits::default(),

@@ -2,12 +2,11 @@
 //! passes on those that the [`Stride`] picks.
 
 use std::cmp::Reverse;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use swimring_membership::Instant;
-use swimring_membership::ordered::{OrderedMap, sort_by_key};
 
 pub use self::key::{SampledKey, printable};
 use self::sketch::Sketch;
@@ -124,7 +123,7 @@ impl LoadWindow {
     /// The window's part of a report. `conceal` turns the hash of a key into the text that stands for the key in public.
     pub fn report(&self, now: Instant, conceal: impl Fn(u64) -> String) -> Load {
         let mut recent_calls: u64 = 0;
-        let mut by_key: OrderedMap<&SampledKey, u64> = OrderedMap::new();
+        let mut by_key: BTreeMap<&SampledKey, u64> = BTreeMap::new();
         for period in self.periods() {
             recent_calls = recent_calls.saturating_add(period.samples.calls);
             for (key, calls) in period.samples.keys.counts() {
@@ -139,7 +138,7 @@ impl LoadWindow {
             let calls = calls.min(recent_calls);
             hot_keys.push(HotKey { service: key.service(), key: Some(key.text()), hash: conceal(key.hash()), calls });
         }
-        sort_by_key(&mut hot_keys, |hot| Reverse(hot.calls));
+        hot_keys.sort_by_key(|hot| Reverse(hot.calls));
         let began = self.complete.front().unwrap_or(&self.current).began;
         let recent_s = now.since(began).as_secs().max(1);
         Load { recent_calls, recent_s, steady_per_s: self.steady_per_s(), hot_keys, ..Load::default() }

@@ -4,12 +4,11 @@
 //! one poll serves the whole cluster, and no leader is needed. After a cut, no node of the small side gets a lease that begins later than
 //! the cut. The list of `voters` changes by `paxos`, which also chooses the `owners` of each epoch.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Instance, Instant, NodeId, Rng};
 
 pub use self::founding::EXPECTED_FOR_SEEDS;
@@ -173,9 +172,9 @@ pub struct Majority {
     polled_at: Instant,
     /// Whether the next poll should be sent as soon as it may.
     is_urgent: bool,
-    heard: OrderedMap<NodeId, LastAnswer>,
+    heard: BTreeMap<NodeId, LastAnswer>,
     /// The members that have answered, and wait for a grant: with the time by their clocks.
-    ungranted: OrderedMap<NodeId, Instant>,
+    ungranted: BTreeMap<NodeId, Instant>,
     proposal: Option<Proposal>,
     /// Since when a voter has been absent.
     absent_since: Option<Instant>,
@@ -214,8 +213,8 @@ impl Majority {
             renew_at: Instant::ORIGIN,
             polled_at: Instant::ORIGIN,
             is_urgent: false,
-            heard: OrderedMap::new(),
-            ungranted: OrderedMap::new(),
+            heard: BTreeMap::new(),
+            ungranted: BTreeMap::new(),
             proposal: None,
             absent_since: None,
             leaving_since: None,

@@ -3,12 +3,11 @@
 //! The driver dials, accepts and closes connections as told, and reports the results. This module knows no sockets and no
 //! handshake.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use swimring_forwarder::Unsent;
-use swimring_membership::ordered::{OrderedMap, OrderedSet};
 use swimring_membership::{Backoff, Instance, Instant, NodeId, Peer, Rng, Timers};
 
 use self::awaited::Awaited;
@@ -103,17 +102,17 @@ pub struct Peers {
     me: Peer,
     process_id: u64,
     config: PeersConfig,
-    conns: OrderedMap<ConnId, Conn>,
-    by_peer: OrderedMap<Peer, Vec<ConnId>>,
-    dials: OrderedMap<DialId, Dial>,
-    dialling: OrderedMap<Target, DialId>,
+    conns: BTreeMap<ConnId, Conn>,
+    by_peer: BTreeMap<Peer, Vec<ConnId>>,
+    dials: BTreeMap<DialId, Dial>,
+    dialling: BTreeMap<Target, DialId>,
     window: DialWindow,
-    failures: OrderedMap<Target, Failures>,
-    oneself: OrderedSet<SocketAddr>,
+    failures: BTreeMap<Target, Failures>,
+    oneself: BTreeSet<SocketAddr>,
     /// The node that answered at a seed's address, as long as that is remembered.
-    seed_peers: OrderedMap<SocketAddr, Peer>,
+    seed_peers: BTreeMap<SocketAddr, Peer>,
     /// Seeds that were needed during their retry wait. They are dialled when it ends.
-    needed_seeds: OrderedSet<SocketAddr>,
+    needed_seeds: BTreeSet<SocketAddr>,
     awaited: Awaited,
     next_dial: u64,
     timers: Timers<Timer>,
@@ -135,15 +134,15 @@ impl Peers {
             me,
             process_id,
             config,
-            conns: OrderedMap::new(),
-            by_peer: OrderedMap::new(),
-            dials: OrderedMap::new(),
-            dialling: OrderedMap::new(),
+            conns: BTreeMap::new(),
+            by_peer: BTreeMap::new(),
+            dials: BTreeMap::new(),
+            dialling: BTreeMap::new(),
             window: DialWindow::default(),
-            failures: OrderedMap::new(),
-            oneself: OrderedSet::new(),
-            seed_peers: OrderedMap::new(),
-            needed_seeds: OrderedSet::new(),
+            failures: BTreeMap::new(),
+            oneself: BTreeSet::new(),
+            seed_peers: BTreeMap::new(),
+            needed_seeds: BTreeSet::new(),
             awaited: Awaited::default(),
             next_dial: 0,
             timers: Timers::default(),
@@ -582,8 +581,8 @@ impl Peers {
             self.commands.push_back(Command::Abort { dial });
         }
         self.give_up_awaited(|_| true);
-        self.by_peer = OrderedMap::new();
-        self.dialling = OrderedMap::new();
+        self.by_peer = BTreeMap::new();
+        self.dialling = BTreeMap::new();
         self.window = DialWindow::default();
         self.timers = Timers::default();
         self.waits = Timers::default();

@@ -6,11 +6,11 @@
 //!
 //! This module knows no sockets. [`Control`](super::control::Control) tells it the results of dials.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
 pub use message::ReachMessage;
-use swimring_membership::ordered::{OrderedMap, OrderedSet};
 use swimring_membership::{Instant, NodeId, Peer};
 
 use super::hello::Class;
@@ -94,7 +94,7 @@ pub struct Reach {
     /// The last round before the present standing. The pauses between rounds grow from there.
     earlier_rounds: u32,
     /// The members that were asked in this round, and their answers.
-    asked: OrderedMap<NodeId, Option<Ports>>,
+    asked: BTreeMap<NodeId, Option<Ports>>,
     /// When the round is evaluated, or the next one begins.
     due: Option<Instant>,
     /// A complaint begins no round before this time.
@@ -102,9 +102,9 @@ pub struct Reach {
     silent_rounds: u32,
     /// When overload has first postponed a test, since the ports were last reached.
     postponed_since: Option<Instant>,
-    tested: OrderedMap<Peer, TestedPeer>,
+    tested: BTreeMap<Peer, TestedPeer>,
     /// Members that have asked this node to dial them for calls, because they cannot dial it.
-    dialled_back: OrderedSet<Peer>,
+    dialled_back: BTreeSet<Peer>,
 }
 
 /// What [`Reach`] has to know about the other members.
@@ -124,13 +124,13 @@ impl Reach {
             standing: Standing::Unproven(now),
             round: 0,
             earlier_rounds: 0,
-            asked: OrderedMap::new(),
+            asked: BTreeMap::new(),
             due: None,
             retest_from: now,
             silent_rounds: 0,
             postponed_since: None,
-            tested: OrderedMap::new(),
-            dialled_back: OrderedSet::new(),
+            tested: BTreeMap::new(),
+            dialled_back: BTreeSet::new(),
         }
     }
 

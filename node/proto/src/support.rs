@@ -4,10 +4,9 @@
 //! promises. So a quorum's answers are both a renewal and a *verdict*: no member that they leave out has a lease.
 //! `node/work/TAKEOVER.md` has the argument.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Instant, LeaseScope, Membership, NodeId, Phase, Rng, State};
 
 use self::countdowns::{Countdowns, Majorities};
@@ -65,7 +64,7 @@ pub(crate) struct Support {
     holding: Holding,
     verdict: Option<Verdict>,
     /// The members that were removed, and that no verdict has cleared since.
-    leaseholders: OrderedMap<NodeId, Leaseholder>,
+    leaseholders: BTreeMap<NodeId, Leaseholder>,
     countdowns: Countdowns,
     introduction: Introduction,
     unsupported: Vec<Unsupported>,
@@ -89,7 +88,7 @@ impl Support {
             poller: Poller::new(rng),
             holding: Holding::default(),
             verdict: None,
-            leaseholders: OrderedMap::new(),
+            leaseholders: BTreeMap::new(),
             countdowns: Countdowns::default(),
             introduction: Introduction::default(),
             unsupported: Vec::new(),
@@ -145,7 +144,7 @@ impl Support {
     }
 
     /// The removed members that a verdict or a countdown has yet to clear.
-    pub(crate) fn leaseholders(&self, membership: &Membership) -> OrderedMap<NodeId, LeaseScope> {
+    pub(crate) fn leaseholders(&self, membership: &Membership) -> BTreeMap<NodeId, LeaseScope> {
         let is_down = |node: &NodeId| membership.member(*node).is_some_and(|member| member.state == State::Down);
         let by_verdict = self.leaseholders.iter().map(|(node, holder)| (*node, holder.scope));
         let by_countdown = self.countdowns.members().filter(is_down).map(|node| (node, LeaseScope::KeysAndTasks));

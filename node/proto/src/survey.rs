@@ -8,7 +8,6 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use swimring_forwarder::{Outcome, Why};
-use swimring_membership::ordered::{sort, sort_by, sort_by_key};
 use swimring_membership::{NodeId, Peer, State};
 
 pub use self::member::SurveyedMember;
@@ -165,7 +164,7 @@ pub fn second_round(view: &View, answers: &Answers, period: Duration) -> Option<
     // First those that were asked by this node itself: the others may only have been behind a silent one.
     let asked = ask_all(view, &question(), period).questions;
     let mut silent: Vec<NodeId> = missing.collect();
-    sort_by_key(&mut silent, |id| !asked.contains_key(id));
+    silent.sort_by_key(|id| !asked.contains_key(id));
     let silent: Vec<String> = silent.iter().take(SILENT_MAX).filter_map(|id| name(view, *id)).collect();
     if !silent.is_empty() {
         let helpers = reports(view, answers).take(HELPERS);
@@ -179,7 +178,7 @@ pub fn second_round(view: &View, answers: &Answers, period: Duration) -> Option<
         if names.peek().is_some() {
             let reach = &mut round.questions.entry(id).or_default().reach;
             reach.extend(names);
-            sort(reach);
+            reach.sort();
             reach.dedup();
         }
     }
@@ -257,7 +256,7 @@ pub fn conclude(view: &View, mut first: Answers, second: Answers, dead: Vec<Deat
         seen
     });
     let mut members: Vec<SurveyedMember> = members.collect();
-    sort_by(&mut members, |one, other| one.name.cmp(&other.name));
+    members.sort_by(|one, other| one.name.cmp(&other.name));
     Survey { me: name(view, me).unwrap_or_default(), members, dead, views, expected, required: expected }
 }
 
@@ -301,7 +300,7 @@ impl MemberReport {
         let silent = neighbours(view, question).into_iter().filter(|id| !answers.contains_key(id));
         let silent = silent.filter_map(|id| name(view, id));
         basics.unreachable.extend(silent.map(|name| Unreachable { name, port: CALLS.into(), for_s: None }));
-        sort(&mut basics.unreachable);
+        basics.unreachable.sort();
         basics.unreachable.dedup();
         let asked = question.ask.iter().filter_map(|name| Some((name.clone(), answers.remove(ids.get(&**name)?)?)));
         self.asked = asked.collect();
@@ -378,8 +377,8 @@ fn compare_views(view: &View, first: &Answers, second: &Answers) -> Vec<ViewGrou
         }
     }
     for group in &mut merged {
-        sort(&mut group.members);
+        group.members.sort();
     }
-    sort_by_key(&mut merged, |group| !group.differences.is_empty());
+    merged.sort_by_key(|group| !group.differences.is_empty());
     merged
 }

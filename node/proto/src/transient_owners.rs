@@ -1,9 +1,9 @@
 //! Members that owned keys only between two published views. They may have accepted writes. So this node treats the arcs
 //! that it lost to them and won back as lost and won, although both views say that it owns them.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Incarnation, Member, NodeId, Phase, State};
 use swimring_ring::RingMember;
 
@@ -16,12 +16,12 @@ pub struct TransientOwners {
     /// The owners of the last published view.
     last: Arc<Owners>,
     /// Members that owned keys since then, or may have, each with its highest weight.
-    seen: OrderedMap<NodeId, RingMember>,
+    seen: BTreeMap<NodeId, RingMember>,
     /// How this node itself was seen since then: with this weight, or as no owner.
     own: Vec<Option<RingMember>>,
     /// Members whose last report said that they take no keys, because they are joining or cordoned, and the incarnation
     /// of that report.
-    inactive: OrderedMap<NodeId, Incarnation>,
+    inactive: BTreeMap<NodeId, Incarnation>,
 }
 
 /// The difference between what two published views say and what happened between them.
@@ -37,7 +37,7 @@ pub struct TransientChanges {
 impl TransientOwners {
     /// Nothing was seen yet, and this node owns nothing.
     pub fn new(me: NodeId) -> Self {
-        Self { me, last: Arc::default(), seen: OrderedMap::new(), own: Vec::new(), inactive: OrderedMap::new() }
+        Self { me, last: Arc::default(), seen: BTreeMap::new(), own: Vec::new(), inactive: BTreeMap::new() }
     }
 
     /// Notes what was believed of a member. Its entry in the member list may be newer by now.

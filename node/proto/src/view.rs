@@ -1,11 +1,11 @@
 //! An immutable snapshot of what a node knows: its members, their ring, and where a call for a key goes.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use swimring_forwarder::wire::Scope;
 use swimring_forwarder::{Ownership, Resolution};
-use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{
     BaseLease, Founding, Instance, Instant, LeaseScope, Member, Members, Membership, NodeId, OfferId, Peer, Phase,
     State,
@@ -162,7 +162,7 @@ impl View {
     #[doc(hidden)]
     pub fn ring_with(&self, others: &[RingMember]) -> Arc<Ring> {
         let members = self.ring_members().iter().chain(others).cloned();
-        let members: OrderedMap<NodeId, RingMember> = members.map(|member| (member.id, member)).collect();
+        let members: BTreeMap<NodeId, RingMember> = members.map(|member| (member.id, member)).collect();
         self.ring_of(&members.into_values().collect::<Vec<_>>())
     }
 

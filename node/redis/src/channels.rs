@@ -1,10 +1,10 @@
 //! Pub/sub at one node: which clients have subscribed to which channels, and the messages that wait for them.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use swimring_membership::codec::{self, Blob, Slice};
-use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Instance, NodeId};
 use swimring_runtime::lock::Lock;
 use swimring_runtime::service::{Entry, Request, ServiceError, handler};
@@ -69,9 +69,9 @@ pub(crate) struct Channels {
 }
 
 /// The members with messages in flight.
-type Outboxes = OrderedMap<NodeId, Outbox<QueuedMessage>>;
+type Outboxes = BTreeMap<NodeId, Outbox<QueuedMessage>>;
 
-type Subscriptions = OrderedMap<(Kind, Vec<u8>), Subscribers>;
+type Subscriptions = BTreeMap<(Kind, Vec<u8>), Subscribers>;
 
 /// The clients that have subscribed to a name.
 #[derive(Debug)]
@@ -79,7 +79,7 @@ struct Subscribers {
     bucket: Bucket,
     /// The name, if it is a pattern.
     pattern: Option<Pattern>,
-    clients: OrderedMap<u64, Subscriber>,
+    clients: BTreeMap<u64, Subscriber>,
 }
 
 impl Channels {
@@ -92,7 +92,7 @@ impl Channels {
         let pattern = || (kind == Kind::Pattern).then(|| Pattern::new(name));
         let new = || {
             self.interest.lock().add(bucket);
-            Subscribers { bucket, pattern: pattern(), clients: OrderedMap::new() }
+            Subscribers { bucket, pattern: pattern(), clients: BTreeMap::new() }
         };
         let mut subscriptions = self.subscriptions.lock();
         let subscribers = subscriptions.entry((kind, name.to_vec())).or_insert_with(new);
@@ -171,7 +171,7 @@ fn audience<'a>(
     subscriptions: &'a Subscriptions,
     kind: Kind,
     name: &'a [u8],
-) -> impl Iterator<Item = (Option<&'a [u8]>, &'a OrderedMap<u64, Subscriber>)> {
+) -> impl Iterator<Item = (Option<&'a [u8]>, &'a BTreeMap<u64, Subscriber>)> {
     let channel = subscriptions.get(&(kind, name.to_vec())).map(|subscribers| (None, &subscribers.clients));
     let patterns = subscriptions.range((Kind::Pattern, Vec::new())..(Kind::Shard, Vec::new()));
     let matches = move |of: &Subscribers| of.pattern.as_ref().is_some_and(|pattern| pattern.matches(name));

@@ -3,11 +3,11 @@
 //! `lua/prelude.lua` lists everything that scripts can call.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use bytes::Bytes;
 use mlua::{Error, Function, HookTriggers, Lua, LuaOptions, LuaString, StdLib, Table, Value, VmState};
-use swimring_membership::ordered::OrderedMap;
 
 use self::meter::Meter;
 pub(crate) use self::meter::{Allowance, Exceeded, Limits};
@@ -67,7 +67,7 @@ struct Engine {
 #[derive(Default)]
 struct Sources {
     /// In the list of compiled scripts.
-    positions: OrderedMap<Box<[u8]>, usize>,
+    positions: BTreeMap<Box<[u8]>, usize>,
     bytes: usize,
 }
 

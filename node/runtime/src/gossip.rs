@@ -3,7 +3,7 @@
 //!
 //! The thread has its own tokio runtime, so that an application that blocks its workers does not delay probes.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -11,7 +11,6 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use quinn::Connection;
-use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Delivery, Event, Instant, NodeId, Peer};
 use swimring_proto::affiliation::Past;
 use swimring_proto::control::{Control, ControlEvent};
@@ -223,7 +222,7 @@ pub(crate) fn start(start: GossipStart) -> io::Result<(Gossip, ToDial)> {
         clock: Clock::new(start.system),
         port,
         inbox: inbox.downgrade(),
-        conns: OrderedMap::new(),
+        conns: BTreeMap::new(),
         dials: HashMap::new(),
         publishing,
         publisher,
@@ -273,7 +272,7 @@ struct Driver {
     port: Port,
     /// Weak, because the driver must not keep its own inbox open.
     inbox: mpsc::WeakSender<Input>,
-    conns: OrderedMap<ConnId, Conn>,
+    conns: BTreeMap<ConnId, Conn>,
     dials: HashMap<DialId, AbortHandle>,
     publishing: Publishing,
     publisher: mpsc::UnboundedSender<Publication>,

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use swimring_membership::ordered::sort;
 use swimring_membership::{Event, Instant, InvalidProfile, Member, Name, NodeId, Profile};
 use swimring_proto::eligibility::Reason;
 use swimring_proto::losses::Lost;
@@ -236,7 +235,7 @@ impl Host {
         let (done, result) = oneshot::channel();
         let change_and_sort = |profile: &mut Profile| {
             change(profile);
-            sort(&mut profile.tags);
+            profile.tags.sort();
         };
         self.ask(ControlRequest::Profile(Box::new(change_and_sort), done)).await;
         match result.await {

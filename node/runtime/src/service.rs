@@ -3,7 +3,7 @@
 //! A service implements [`tower::Service`], so any tower layer can wrap it. An async function is enough: see
 //! [`handler`].
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,7 +13,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use foldhash::fast::FixedState;
 use swimring_forwarder::wire::Scope;
-use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Config, Instance, Instant, Membership, Name, Phase, Preset, Profile, Settings, Start};
 use swimring_proto::view::View;
 use swimring_ring::{Hashing, KeyHash, KeyHasher, Placement};
@@ -273,7 +272,7 @@ impl Entry {
 }
 
 impl Services {
-    pub(crate) fn new(mut services: OrderedMap<Arc<str>, Entry>, clock: &Clock, requests: &Arc<Requests>) -> Self {
+    pub(crate) fn new(mut services: BTreeMap<Arc<str>, Entry>, clock: &Clock, requests: &Arc<Requests>) -> Self {
         for (name, entry) in &mut services {
             entry.meter = entry.is_metered.then(|| Meter::of_service(name, clock, requests));
             if let Counting::Named(label) = &mut entry.counting {

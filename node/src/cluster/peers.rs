@@ -1,6 +1,6 @@
 //! The stream of a node's peers. It buffers no events: it compares the newest view with what its reader has been told.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::fmt::{self, Debug, Formatter};
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -8,7 +8,6 @@ use std::task::{Context, Poll};
 use futures_util::stream::{self, BoxStream};
 use futures_util::{Stream, StreamExt};
 use swimring_membership::NodeId;
-use swimring_membership::ordered::{OrderedMap, sort_by_key};
 use swimring_proto::view::View;
 use swimring_runtime::host::Host;
 
@@ -35,7 +34,7 @@ pub struct Peers {
 
 impl Peers {
     pub(crate) fn new(host: Host) -> Self {
-        let reader = Reader { host: host.clone(), told: OrderedMap::new(), due: VecDeque::new(), version: None };
+        let reader = Reader { host: host.clone(), told: BTreeMap::new(), due: VecDeque::new(), version: None };
         let changes = stream::unfold(reader, async |mut reader| Some((reader.next().await?, reader)));
         Self { host, changes: changes.fuse().boxed() }
     }
@@ -72,7 +71,7 @@ fn present_in(view: &View) -> impl Iterator<Item = Peer> {
 
 struct Reader {
     host: Host,
-    told: OrderedMap<NodeId, Peer>,
+    told: BTreeMap<NodeId, Peer>,
     /// What leads from `told` to the view of `version`.
     due: VecDeque<PeerChange>,
     version: Option<u64>,
@@ -102,9 +101,9 @@ impl Reader {
         if self.version.replace(view.version()) == Some(view.version()) {
             return;
         }
-        let waiting: OrderedMap<NodeId, usize> = self.due.iter().map(PeerChange::id).zip(0..).collect();
+        let waiting: BTreeMap<NodeId, usize> = self.due.iter().map(PeerChange::id).zip(0..).collect();
         let mut changes = self.changes_until(view);
-        sort_by_key(&mut changes, |change| waiting.get(&change.id()).copied().unwrap_or(usize::MAX));
+        changes.sort_by_key(|change| waiting.get(&change.id()).copied().unwrap_or(usize::MAX));
         self.due = changes.into();
     }
 

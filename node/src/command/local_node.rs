@@ -7,7 +7,6 @@ use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use swimring::server::admin::AdminAddress;
-use swimring_membership::ordered::sort;
 use swimring_runtime::os::socket_directory::{SocketDirectory, has_default_name};
 
 use self::development::Clusters;
@@ -96,7 +95,7 @@ fn sockets_in(listed: &str, runtime: Option<&Path>, private: &SocketDirectory) -
     let in_runtime = runtime.and_then(|path| std::fs::read_dir(path).ok());
     found.extend(in_runtime.into_iter().flatten().flatten().map(|file| file.path()));
     found.retain(|path| is_node_socket(path));
-    sort(&mut found);
+    found.sort();
     // Several paths can lead to one socket. A link counts by itself, because it may be another user's.
     let mut seen = BTreeSet::new();
     found.retain(|path| std::fs::symlink_metadata(path).is_ok_and(|file| seen.insert((file.dev(), file.ino()))));

@@ -2,6 +2,7 @@
 //!
 //! axum keeps it in extensions. Some have private types, so this module reads them through extractors, and lets a router create them again.
 
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::mem::take;
 use std::net::SocketAddr;
@@ -19,7 +20,6 @@ use hyper::http::request::Parts;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Deserialize, Serialize};
 use swimring_membership::codec::Blob;
-use swimring_membership::ordered::OrderedMap;
 use swimring_runtime::lock::Lock;
 use swimring_runtime::telemetry::trace;
 use tower::{ServiceExt, service_fn};
@@ -146,7 +146,7 @@ fn fill_in(pattern: &str, parameters: &RawPathParams) -> String {
 
 /// For each pattern, a router that responds with the extensions that axum gives to a service that is nested there.
 #[derive(Default)]
-pub(super) struct NestedRouters(Lock<OrderedMap<String, Router>>);
+pub(super) struct NestedRouters(Lock<BTreeMap<String, Router>>);
 
 impl NestedRouters {
     fn extensions(&self, nesting: &Nesting) -> Option<Extensions> {

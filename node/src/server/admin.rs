@@ -20,7 +20,6 @@ use axum::routing::{get, post};
 use axum::serve::Listener;
 use axum::{Json, Router};
 use serde::{Deserialize, Serialize};
-use swimring_membership::ordered::sort_by;
 use swimring_membership::{Member, Phase, State as MemberState};
 use swimring_runtime::host::ProcessControls;
 
@@ -294,7 +293,7 @@ pub(super) fn member_lines(node: &Swimring) -> Vec<MemberLine> {
     let arcs = |member: &Member| counts.get(&member.record.id()).copied().unwrap_or(0);
     let mut members: Vec<MemberLine> =
         view.members().map(|member| member_line(member, arcs(member), ring.arcs())).collect();
-    sort_by(&mut members, |a, b| a.name.cmp(&b.name));
+    members.sort_by(|a, b| a.name.cmp(&b.name));
     members
 }
 

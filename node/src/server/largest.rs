@@ -4,7 +4,6 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use swimring_membership::ordered::sort_by_key;
 use swimring_redis::commands::routing_key;
 use swimring_values::replica::GROUPS_LOG2;
 use swimring_values::replica::stored::counter::KEYS_WITH_KINDS;
@@ -87,7 +86,7 @@ impl Largest {
 fn keep_if_large(kept: &mut Vec<Large>, bytes: usize, large: impl FnOnce() -> Large) {
     if kept.get(NAMED_MAX - 1).is_none_or(|last| bytes > last.bytes) {
         kept.push(large());
-        sort_by_key(kept, |large| Reverse(large.bytes));
+        kept.sort_by_key(|large| Reverse(large.bytes));
         kept.truncate(NAMED_MAX);
     }
 }

@@ -8,7 +8,6 @@ use axum::routing::get;
 use axum::{Json, Router};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use swimring_membership::ordered::sort_by_key;
 use swimring_membership::{Member, NodeId};
 use swimring_proto::member_state::{Mirror, STATE_BYTES_MAX, path_of, split_path};
 use tokio::time::{Instant, timeout_at};
@@ -79,7 +78,7 @@ async fn list(State(node): State<Swimring>, Query(selection): Query<Selection>) 
             listing.silent.extend(members.iter().map(name_of));
         }
     }
-    sort_by_key(&mut listing.entries, |entry| entry.member.clone());
+    listing.entries.sort_by_key(|entry| entry.member.clone());
     Ok(Json(listing))
 }
 
@@ -92,7 +91,7 @@ fn selected_members(node: &Swimring, name: Option<&str>) -> Result<Vec<Member>, 
     let is_selected = |member: &&Member| name.is_none_or(|name| name_of(member).eq_ignore_ascii_case(name));
     let present = view.members().filter(|member| member.state.is_present());
     let mut members: Vec<Member> = present.filter(is_selected).cloned().collect();
-    sort_by_key(&mut members, name_of);
+    members.sort_by_key(name_of);
     match name {
         Some(name) if members.is_empty() => {
             Err((StatusCode::BAD_REQUEST, format!("no member {name:?} is present; `swimring members` lists them\n")))

@@ -1,7 +1,8 @@
 //! Certificates that expire, or whose CA some members do not trust.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use swimring_membership::Phase;
-use swimring_membership::ordered::{OrderedMap, OrderedSet};
 use swimring_proto::member_report::MemberReport;
 
 use super::{Assessment, Problem, Severity, duration, kinds, names, problem};
@@ -17,7 +18,7 @@ const REFUSAL_COUNTS_FOR_S: u64 = 120;
 struct DistrustedCa<'a> {
     /// The members whose certificates it has signed.
     signed: Vec<&'a str>,
-    distrusted_by: OrderedSet<&'a str>,
+    distrusted_by: BTreeSet<&'a str>,
 }
 
 fn is_refused(report: &MemberReport) -> bool {
@@ -27,7 +28,7 @@ fn is_refused(report: &MemberReport) -> bool {
 impl Assessment {
     /// A rotation of the CA that is not finished: some members would refuse new connections of others.
     pub(super) fn unknown_cas(&self) -> Vec<Problem> {
-        let mut by_fingerprint: OrderedMap<&str, DistrustedCa<'_>> = OrderedMap::new();
+        let mut by_fingerprint: BTreeMap<&str, DistrustedCa<'_>> = BTreeMap::new();
         for (name, report) in self.basics().filter(|(_, report)| !report.authority.is_empty()) {
             let distrusting = self
                 .basics()
@@ -103,13 +104,13 @@ impl Assessment {
 
     /// The next step in replacing a CA is safe only once all members have made the last one.
     pub(super) fn unfinished_replacement(&self) -> Option<Problem> {
-        let mut by_step: OrderedMap<(OrderedSet<&String>, &String), Vec<&str>> = OrderedMap::new();
+        let mut by_step: BTreeMap<(BTreeSet<&String>, &String), Vec<&str>> = BTreeMap::new();
         for (name, report) in
             self.basics().filter(|(_, report)| !report.trusts.is_empty() && !report.authority.is_empty())
         {
             by_step.entry((report.trusts.iter().collect(), &report.authority)).or_default().push(name);
         }
-        let describe = |((trusted, signer), members): (&(OrderedSet<&String>, &String), &Vec<&str>)| {
+        let describe = |((trusted, signer), members): (&(BTreeSet<&String>, &String), &Vec<&str>)| {
             format!("{}: signed by {signer}, trusting {}", names(members), names(&Vec::from_iter(trusted)))
         };
         let details = Vec::from_iter(by_step.iter().map(describe)).join("; ");

@@ -1,6 +1,7 @@
 //! Other clusters with the same token, which members have refused or which have refused them.
 
-use swimring_membership::ordered::{OrderedMap, OrderedSet};
+use std::collections::{BTreeMap, BTreeSet};
+
 use swimring_proto::affiliation::Objection;
 
 use super::{Assessment, Problem, Severity, kinds, names, problem};
@@ -8,17 +9,17 @@ use super::{Assessment, Problem, Severity, kinds, names, problem};
 /// The two ends of the refusals for one reason.
 struct Parties<'a> {
     objection: &'a Objection,
-    members: OrderedSet<&'a str>,
-    addresses: OrderedSet<String>,
+    members: BTreeSet<&'a str>,
+    addresses: BTreeSet<String>,
 }
 
 impl Assessment {
     pub(super) fn other_clusters(&self) -> Vec<Problem> {
-        let mut by_reason = OrderedMap::new();
+        let mut by_reason = BTreeMap::new();
         for (name, report) in self.reports() {
             for refused in &report.other_clusters {
                 let objection = &refused.objection;
-                let new = || Parties { objection, members: OrderedSet::new(), addresses: OrderedSet::new() };
+                let new = || Parties { objection, members: BTreeSet::new(), addresses: BTreeSet::new() };
                 let parties = by_reason.entry(objection.to_string()).or_insert_with(new);
                 parties.members.insert(name);
                 parties.addresses.insert(refused.address.to_string());

@@ -1,6 +1,7 @@
 //! Members that were declared dead. No node can tell whether they have crashed or are cut off, so advice has to fit both.
 
-use swimring_membership::ordered::{OrderedSet, sort};
+use std::collections::BTreeSet;
+
 use swimring_proto::eligibility::Reason;
 
 use super::{Assessment, Death, Problem, Severity, SurveyedMember, duration, kinds, names, problem};
@@ -75,8 +76,8 @@ fn have_vanished(members: &[String]) -> String {
 
 fn describe(deaths: &[&Death], severity: Severity, advice: &str) -> Problem {
     let mut members = Vec::from_iter(deaths.iter().map(|death| death.name.clone()));
-    sort(&mut members);
-    let witnesses: OrderedSet<&String> =
+    members.sort();
+    let witnesses: BTreeSet<&String> =
         deaths.iter().flat_map(|death| &death.by).filter(|by| !members.contains(by)).collect();
     let by = if witnesses.is_empty() { "the others".into() } else { names(&Vec::from_iter(witnesses)) };
     let ago = duration(deaths.iter().map(|death| death.ago_s).min().unwrap_or_default());

@@ -1,6 +1,7 @@
 //! Effects and messages that fail, or do not start.
 
-use swimring_membership::ordered::OrderedMap;
+use std::collections::BTreeMap;
+
 use swimring_proto::member_report::EffectReport;
 
 use super::{Assessment, Problem, Severity, duration, kinds, problem};
@@ -17,7 +18,7 @@ struct Total<'a> {
 
 impl Assessment {
     pub(super) fn troubled_effects(&self) -> Vec<Problem> {
-        let mut by_name: OrderedMap<&str, Total<'_>> = OrderedMap::new();
+        let mut by_name: BTreeMap<&str, Total<'_>> = BTreeMap::new();
         for (member, of_member) in self.reports() {
             for report in &of_member.effects {
                 let Total { counts, members } = by_name.entry(&report.name).or_default();

@@ -2,12 +2,12 @@
 //!
 //! A machine is an advertised IP address. A domain with one member is left out: its loss is that of any member.
 
-use swimring_membership::ordered::OrderedMap;
+use std::collections::BTreeMap;
 
 use super::{Assessment, Problem, Severity, SurveyedMember, kinds, names, problem};
 
 /// The members of each domain, by its name.
-type Domains<'a> = OrderedMap<String, Vec<&'a SurveyedMember>>;
+type Domains<'a> = BTreeMap<String, Vec<&'a SurveyedMember>>;
 
 /// What the loss of a domain would cost.
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord)]

@@ -1,6 +1,7 @@
 //! Jobs that are late, hang, have failed or are offered nowhere, and offers with one name that differ.
 
-use swimring_membership::ordered::OrderedMap;
+use std::collections::BTreeMap;
+
 use swimring_proto::jobs::{JobReport, Trouble, newest_reports};
 
 use super::{Assessment, Problem, Severity, duration, kinds, names, problem};
@@ -34,7 +35,7 @@ impl Assessment {
     }
 
     pub(super) fn differing_offers(&self) -> Vec<Problem> {
-        let mut by_work: OrderedMap<&str, OrderedMap<&str, Vec<&str>>> = OrderedMap::new();
+        let mut by_work: BTreeMap<&str, BTreeMap<&str, Vec<&str>>> = BTreeMap::new();
         for (member, work) in self.work() {
             if let Some(terms) = &work.terms {
                 by_work.entry(&work.name).or_default().entry(terms).or_default().push(member);

@@ -1,6 +1,7 @@
 //! Members that serve many more calls than comparable ones, for a minute or longer.
 
-use swimring_membership::ordered::OrderedMap;
+use std::collections::BTreeMap;
+
 use swimring_proto::member_report::{HotKey, Load};
 
 use super::{Assessment, Problem, Severity, SurveyedMember, kinds, problem};
@@ -39,7 +40,7 @@ impl Assessment {
     }
 
     pub(super) fn uneven_load(&self) -> Vec<Problem> {
-        let mut groups: OrderedMap<Group, Vec<Measured<'_>>> = OrderedMap::new();
+        let mut groups: BTreeMap<Group, Vec<Measured<'_>>> = BTreeMap::new();
         for member in &self.members {
             if let Some(load) = &member.report.load
                 && let Some(group) = Self::group_of(member, load)

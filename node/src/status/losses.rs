@@ -1,8 +1,8 @@
 //! What crashes and partitions have cost: values that may be missing, values that are lost, and writes that have lost.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
-use swimring_membership::ordered::OrderedSet;
 use swimring_proto::report::SetAside;
 
 use super::{Assessment, Problem, Severity, duration, kinds, names, problem};
@@ -51,7 +51,7 @@ impl Assessment {
     pub(super) fn lost_values(&self) -> Option<Problem> {
         let losses = self.members.iter().filter_map(|member| member.report.lost_values.as_ref());
         let ago = duration(losses.clone().map(|lost| lost.ago_s).min()?);
-        let members = Vec::from_iter(losses.flat_map(|lost| &lost.members).collect::<OrderedSet<_>>());
+        let members = Vec::from_iter(losses.flat_map(|lost| &lost.members).collect::<BTreeSet<_>>());
         let who = if members.is_empty() { "the dead members".into() } else { names(&members) };
         if self.may_lose_only_writes() {
             let text = format!("writes that only {who} had may be lost (noticed {ago} ago)");

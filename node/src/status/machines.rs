@@ -1,6 +1,7 @@
 //! Problems of single machines: what a member has logged, a wrong clock, and a preset that differs.
 
-use swimring_membership::ordered::OrderedMap;
+use std::collections::BTreeMap;
+
 use swimring_proto::report::Finding;
 
 use super::{Assessment, Problem, Severity, duration, kinds, names, problem};
@@ -21,7 +22,7 @@ const WITH_OWN_RULE: [&str; 6] =
 impl Assessment {
     /// Findings of several members count as one problem if they have the same kind and subject.
     pub(super) fn logged_problems(&self) -> Vec<Problem> {
-        let mut by_kind_and_subject = OrderedMap::new();
+        let mut by_kind_and_subject = BTreeMap::new();
         // Only a member of 0.1.3 has no record that says whether a job still fails.
         let has_own_rule =
             |kind: &str| WITH_OWN_RULE.contains(&kind) || kind == "job_failed" && !self.has_release("0.1.3");
@@ -68,7 +69,7 @@ impl Assessment {
 
     /// A node with a slower preset than the other members learns too late that they have declared it dead.
     pub(super) fn presets(&self) -> Vec<Problem> {
-        let mut by_period: OrderedMap<u64, Vec<&str>> = OrderedMap::new();
+        let mut by_period: BTreeMap<u64, Vec<&str>> = BTreeMap::new();
         for (name, report) in self.basics().filter(|(_, report)| report.probe_period_ms > 0) {
             by_period.entry(report.probe_period_ms).or_default().push(name);
         }

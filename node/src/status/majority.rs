@@ -1,6 +1,7 @@
 //! Problems with the majority rule.
 
-use swimring_membership::ordered::OrderedSet;
+use std::collections::BTreeSet;
+
 use swimring_proto::eligibility::Reason;
 use swimring_proto::majority::{EXPECTED_FOR_SEEDS, RefusedVoters};
 use swimring_proto::member_report::{EpochsReport, MajorityReport};
@@ -88,7 +89,7 @@ impl Assessment {
             RefusedVoters::Reset(name) => Some(name),
             RefusedVoters::SecondCluster(_) => None,
         });
-        let reset = Vec::from_iter(reset.collect::<OrderedSet<_>>());
+        let reset = Vec::from_iter(reset.collect::<BTreeSet<_>>());
         if reset.is_empty() {
             return None;
         }

@@ -1,12 +1,13 @@
 //! Members that do not answer, and paths between members that are broken.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use swimring_membership::State;
-use swimring_membership::ordered::{OrderedMap, OrderedSet};
 
 use super::{Assessment, Problem, Severity, SurveyedMember, kinds, names, problem};
 
 /// For each member, the members that cannot reach it.
-type UnreachedBy<'a> = OrderedMap<&'a str, OrderedSet<&'a str>>;
+type UnreachedBy<'a> = BTreeMap<&'a str, BTreeSet<&'a str>>;
 
 impl Assessment {
     /// Whether the asking node reaches a member, but its report comes too late.

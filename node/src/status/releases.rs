@@ -1,12 +1,12 @@
 //! Whether the members run different releases.
 
-use swimring_membership::ordered::OrderedMap;
+use std::collections::BTreeMap;
 
 use super::{Assessment, NO_MEMBERS, Problem, Severity, kinds, names, problem};
 
 impl Assessment {
     pub(super) fn mixed_releases(&self) -> Option<Problem> {
-        let mut members_by_release: OrderedMap<&str, Vec<&str>> = OrderedMap::new();
+        let mut members_by_release: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
         for (name, report) in self.reports() {
             if let Some(release) = &report.release {
                 members_by_release.entry(release).or_default().push(name);

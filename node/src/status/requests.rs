@@ -1,6 +1,7 @@
 //! Redis commands, services and actors whose requests mostly fail, or are often slow.
 
-use swimring_membership::ordered::OrderedMap;
+use std::collections::BTreeMap;
+
 use swimring_proto::requests::{Cause, RequestKind, RequestTrouble};
 
 use super::{Assessment, Problem, Severity, kinds, names, problem};
@@ -93,7 +94,7 @@ impl<'a> Sum<'a> {
 
 impl Assessment {
     pub(super) fn troubled_requests(&self) -> Vec<Problem> {
-        let mut sums: OrderedMap<(&str, &str), Sum<'_>> = OrderedMap::new();
+        let mut sums: BTreeMap<(&str, &str), Sum<'_>> = BTreeMap::new();
         for (member, report) in self.reports() {
             for trouble in report.requests.iter().flat_map(|requests| &requests.troubles) {
                 sums.entry((trouble.kind.label(), &trouble.name)).or_default().add(member, trouble);

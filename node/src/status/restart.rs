@@ -1,6 +1,7 @@
 //! Whether a rolling restart may continue with the next member.
 
-use swimring_membership::ordered::OrderedSet;
+use std::collections::BTreeSet;
+
 use swimring_membership::{Phase, State};
 use swimring_proto::eligibility::Reason;
 
@@ -86,7 +87,7 @@ impl Assessment {
 
     /// Whether each broken link still has a relay while any one member restarts.
     fn has_spare_relays(&self) -> bool {
-        let mut broken = OrderedSet::new();
+        let mut broken = BTreeSet::new();
         for (name, report) in self.basics() {
             for other in report.unreachable.iter().map(|port| &port.name).chain(&report.suspects) {
                 broken.extend([(name, other.as_str()), (other.as_str(), name)]);

@@ -1,7 +1,8 @@
 //! Members that others keep waiting for, although they answer.
 
+use std::collections::BTreeMap;
+
 use swimring_membership::Phase;
-use swimring_membership::ordered::OrderedMap;
 use swimring_proto::waits::PeerWait;
 
 use super::{Assessment, Problem, Severity, SurveyedMember, kinds, names, problem};
@@ -25,7 +26,7 @@ impl Assessment {
         if self.rebalancing().is_some_and(|rebalancing| rebalancing.is_flowing()) {
             return Vec::new();
         }
-        let mut by_member: OrderedMap<&str, Waiting<'_>> = OrderedMap::new();
+        let mut by_member: BTreeMap<&str, Waiting<'_>> = BTreeMap::new();
         for (name, report) in self.reports() {
             for wait in &report.waits {
                 by_member.entry(&wait.member).or_default().push((name, wait));

@@ -1,6 +1,7 @@
 //! Shards of owned work that do not stop, do not start, or fail.
 
-use swimring_membership::ordered::OrderedMap;
+use std::collections::BTreeMap;
+
 use swimring_proto::member_report::WorkReport;
 
 use super::{Assessment, Problem, Severity, duration, kinds, names, problem};
@@ -34,7 +35,7 @@ impl Assessment {
 
     /// One problem for each work, because its tasks usually fail at all members alike.
     pub(super) fn failing_work(&self) -> Vec<Problem> {
-        let mut by_work: OrderedMap<&str, Failing<'_>> = OrderedMap::new();
+        let mut by_work: BTreeMap<&str, Failing<'_>> = BTreeMap::new();
         for (member, work) in self.work().filter(|(_, work)| !work.failing.is_empty()) {
             let failing = by_work.entry(&work.name).or_default();
             failing.shards.extend(&work.failing);

@@ -3,9 +3,8 @@
 //! Nodes reach each other at one address per machine. In a plan with a VPN, that address belongs to the VPN's interface,
 //! and the default route leads to another interface, which no other machine can reach.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
-
-use swimring_membership::ordered::OrderedMap;
 
 pub(super) const VPN_INTERFACE: &str = "tun0";
 /// It has the addresses of all nodes.
@@ -34,9 +33,9 @@ pub(super) fn outer_address_of(number: usize) -> IpAddr {
 #[derive(Default)]
 pub(super) struct Addresses {
     /// Those that have changed, by the numbers of their nodes.
-    swapped: OrderedMap<usize, IpAddr>,
+    swapped: BTreeMap<usize, IpAddr>,
     /// How many faults keep the VPN of each node down.
-    vpn_faults: OrderedMap<usize, usize>,
+    vpn_faults: BTreeMap<usize, usize>,
 }
 
 impl Addresses {

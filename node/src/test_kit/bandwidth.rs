@@ -1,9 +1,8 @@
 //! The time that bytes take on the link of a node, and the bounded queues in which packets wait for it.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
-
-use swimring_membership::ordered::OrderedMap;
 
 /// A queue holds what its link carries in this time, as the buffer of a switch does.
 const QUEUE_TIME: Duration = Duration::from_millis(10);
@@ -19,7 +18,7 @@ pub(super) struct LimitedLink {
     outgoing: Queue,
     incoming: Queue,
     /// When the last packet for each receiver arrives.
-    last_arrivals: OrderedMap<IpAddr, Duration>,
+    last_arrivals: BTreeMap<IpAddr, Duration>,
 }
 
 #[derive(Copy, Clone)]
@@ -31,7 +30,7 @@ struct Queue {
 impl LimitedLink {
     pub(super) fn new(bytes_per_s: u64) -> Self {
         let queue = Queue { bytes_per_s, empty_at: Duration::ZERO };
-        Self { outgoing: queue, incoming: queue, last_arrivals: OrderedMap::new() }
+        Self { outgoing: queue, incoming: queue, last_arrivals: BTreeMap::new() }
     }
 
     /// When a packet reaches the link of its receiver. `None` if the queue is full.

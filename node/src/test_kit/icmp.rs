@@ -1,10 +1,8 @@
 //! When a simulated host answers a packet with "port unreachable".
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
-
-use swimring_membership::ordered::OrderedMap;
 
 /// Linux sends each host six errors at once, and then one a second (`icmp_ratelimit`).
 const BURST: u32 = 6;
@@ -15,7 +13,7 @@ pub(super) struct Icmp {
     /// The hosts that still run, although their process was killed.
     pub(super) hosts_without_process: BTreeSet<IpAddr>,
     /// By sender and receiver of the errors: when the whole burst is available again.
-    refilled_at: OrderedMap<(IpAddr, IpAddr), Duration>,
+    refilled_at: BTreeMap<(IpAddr, IpAddr), Duration>,
 }
 
 impl Icmp {

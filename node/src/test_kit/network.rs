@@ -2,7 +2,7 @@
 //!
 //! Datagrams arrive at the beginning of a step, so that the order in which nodes take a step does not matter.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 use std::io::{self, IoSliceMut};
 use std::net::{IpAddr, SocketAddr};
@@ -14,7 +14,6 @@ use std::time::Duration;
 use quinn::udp::{RecvMeta, Transmit};
 use quinn::{AsyncUdpSocket, UdpPoller};
 use swimring_membership::Rng;
-use swimring_membership::ordered::OrderedMap;
 use swimring_runtime::lock::Lock;
 use swimring_runtime::transport::closed_ports::PortUnreachable;
 
@@ -36,15 +35,15 @@ const FREE_PORTS_FROM: u16 = 40_000;
 
 struct State {
     addresses: Addresses,
-    sockets: OrderedMap<SocketAddr, Arc<Inbox>>,
+    sockets: BTreeMap<SocketAddr, Arc<Inbox>>,
     links: LinkRules,
     icmp: Icmp,
-    routers: OrderedMap<IpAddr, Router>,
-    limited_links: OrderedMap<IpAddr, LimitedLink>,
+    routers: BTreeMap<IpAddr, Router>,
+    limited_links: BTreeMap<IpAddr, LimitedLink>,
     /// By sender, with headers and lost packets.
-    sent_bytes: OrderedMap<IpAddr, u64>,
+    sent_bytes: BTreeMap<IpAddr, u64>,
     /// By the time of their arrival, and then in the order in which they were sent.
-    in_flight: OrderedMap<(Duration, u64), InFlight>,
+    in_flight: BTreeMap<(Duration, u64), InFlight>,
     sent: u64,
     random: Rng,
     last_bound_port: u16,
@@ -139,13 +138,13 @@ impl Network {
     pub(super) fn new(random: Rng, trace: Trace) -> Self {
         Self(Arc::new(Lock::new(State {
             addresses: Addresses::default(),
-            sockets: OrderedMap::new(),
+            sockets: BTreeMap::new(),
             links: LinkRules::new(),
             icmp: Icmp::default(),
-            routers: OrderedMap::new(),
-            limited_links: OrderedMap::new(),
-            sent_bytes: OrderedMap::new(),
-            in_flight: OrderedMap::new(),
+            routers: BTreeMap::new(),
+            limited_links: BTreeMap::new(),
+            sent_bytes: BTreeMap::new(),
+            in_flight: BTreeMap::new(),
             sent: 0,
             random,
             last_bound_port: FREE_PORTS_FROM,

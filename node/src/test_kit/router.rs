@@ -1,9 +1,8 @@
 //! A NAT router in front of one node. It forwards the node's own ports, and gives each flow that the node begins another port.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
-
-use swimring_membership::ordered::OrderedMap;
 
 /// Set in the source address of datagrams that arrive through a forwarded port, so that the replies go back the same way.
 const FORWARDED: u32 = 1 << 24;
@@ -12,7 +11,7 @@ pub(super) struct Router {
     /// How long it keeps a mapping that no packet uses.
     lifetime: Duration,
     /// By their outside ports.
-    mappings: OrderedMap<u16, Mapping>,
+    mappings: BTreeMap<u16, Mapping>,
 }
 
 /// The source and the destination of a datagram.
@@ -35,7 +34,7 @@ fn marked(address: SocketAddr, is_forwarded: bool) -> SocketAddr {
 
 impl Router {
     pub(super) fn new(lifetime: Duration) -> Self {
-        Self { lifetime, mappings: OrderedMap::new() }
+        Self { lifetime, mappings: BTreeMap::new() }
     }
 
     fn expire(&mut self, now: Duration) {

@@ -1,8 +1,8 @@
 //! Records what an application has done, to find what it did more than once.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use swimring_membership::ordered::OrderedMap;
 use swimring_runtime::lock::Lock;
 
 /// Counts how often something ran. Give a clone to the application, which calls [`note`](Self::note) where it has an effect.
@@ -15,7 +15,7 @@ use swimring_runtime::lock::Lock;
 /// payments.assert_at_most_once();
 /// ```
 #[derive(Clone, Debug, Default)]
-pub struct Runs(Arc<Lock<OrderedMap<String, u64>>>);
+pub struct Runs(Arc<Lock<BTreeMap<String, u64>>>);
 
 impl Runs {
     /// Notes that `what` has run. Returns how often it has run.

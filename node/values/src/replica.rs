@@ -11,12 +11,12 @@
 //! Only `Replica` knows them all. Its `Mode` is either `moving` or `epochs`, which copies and moves the entries.
 //! `room` decides for both modes whether a write fits.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use swimring_membership::Instant;
-use swimring_membership::ordered::OrderedSet;
 use swimring_proto::member_report::LostValues;
 use swimring_proto::report::{DataCounts, DeathImpact};
 use swimring_ring::KeyHash;
@@ -197,7 +197,7 @@ impl<W> Replica<W> {
     }
 
     /// The names of the lost members that may have values with so many copies: any, or one at `key_hash`. Empty: there is no gap.
-    pub(crate) fn awaited_members(&self, key_hash: Option<KeyHash>, copies: u8) -> OrderedSet<String> {
+    pub(crate) fn awaited_members(&self, key_hash: Option<KeyHash>, copies: u8) -> BTreeSet<String> {
         match &self.mode {
             Mode::Epochs(epochs, _) => epochs.awaited_members(key_hash),
             Mode::Moving(moving) => moving.outages.gaps().awaited(key_hash, copies),
@@ -226,7 +226,7 @@ impl<W> Replica<W> {
     }
 
     /// The names of the members of the next such gap that is not logged yet.
-    pub(crate) fn poll_lost_values(&mut self, copies: u8) -> Option<OrderedSet<String>> {
+    pub(crate) fn poll_lost_values(&mut self, copies: u8) -> Option<BTreeSet<String>> {
         match &mut self.mode {
             Mode::Epochs(epochs, _) => epochs.poll_lost_values(),
             Mode::Moving(moving) => moving.outages.poll_lost_values(copies),

@@ -3,6 +3,7 @@
 //!
 //! Each message has its length in 2 bytes, little endian, before it. The owner's messages are the numbers of the watches that have ended.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -12,7 +13,6 @@ use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{NodeId, codec};
 use swimring_runtime::bodies::{BodyReader, LongStream};
 use swimring_runtime::host::{Host, StreamRequest};
@@ -65,7 +65,7 @@ type Queued<S> = (Message<S>, Option<oneshot::Sender<()>>);
 
 /// The streams of this node's watchers: one to each owner.
 pub struct Streams<S> {
-    queues: Lock<OrderedMap<NodeId, mpsc::Sender<Queued<S>>>>,
+    queues: Lock<BTreeMap<NodeId, mpsc::Sender<Queued<S>>>>,
     watches_so_far: AtomicU64,
 }
 
@@ -122,7 +122,7 @@ async fn watch_at<S: Subject>(host: Host, owner: NodeId, mut queued: mpsc::Recei
     let Ok(LongStream { mut reader, mut writer, .. }) = host.open_stream(request).await else {
         return tokio::time::sleep(RETRY_AFTER).await;
     };
-    let watchers = Lock::new(OrderedMap::new());
+    let watchers = Lock::new(BTreeMap::new());
     let mut buffer = BytesMut::new();
     let mut batch = Vec::new();
     let receiving = async {
@@ -155,7 +155,7 @@ async fn watch_at<S: Subject>(host: Host, owner: NodeId, mut queued: mpsc::Recei
 /// The owner's end. A watch ends with the future that `begin` has made for it.
 pub async fn serve<S: Subject, F: Future>(stream: LongStream, begin: impl Fn(S) -> F) {
     let LongStream { mut reader, mut writer, .. } = stream;
-    let mut watches: OrderedMap<u64, AbortHandle> = OrderedMap::new();
+    let mut watches: BTreeMap<u64, AbortHandle> = BTreeMap::new();
     let mut ended = FuturesUnordered::new();
     let mut buffer = BytesMut::new();
     while ended.len() <= WATCHES_MAX {

@@ -1,11 +1,11 @@
 //! The task that drives the [`Worker`]s of a node: it starts and stops the tasks of shards, carries questions to other members, and
 //! keeps the node's record in step with its offers.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use swimring_forwarder::wire::Scope;
-use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Instant, NodeId, OfferId, WorkOffer, codec};
 use swimring_proto::member_report::WorkReport;
 use swimring_proto::view::View;
@@ -40,12 +40,12 @@ struct Offered {
     _is_withdrawn_on_drop: DropGuard,
     worker: Worker,
     /// The shards whose tasks have not ended.
-    assignments: OrderedMap<u32, Assignment>,
+    assignments: BTreeMap<u32, Assignment>,
 }
 
 pub(crate) struct Driver {
     context: Context,
-    offered: OrderedMap<OfferId, Offered>,
+    offered: BTreeMap<OfferId, Offered>,
     /// What the node's record says.
     published: Vec<WorkOffer>,
 }
@@ -62,7 +62,7 @@ impl Driver {
     pub(crate) fn new(host: Host, work: Work) -> Self {
         Self {
             context: Context { host, work, liveness: Liveness::default() },
-            offered: OrderedMap::new(),
+            offered: BTreeMap::new(),
             published: Vec::new(),
         }
     }
@@ -181,7 +181,7 @@ impl Driver {
         }
         let _is_withdrawn_on_drop = offer.withdrawn.drop_guard();
         self.offered
-            .insert(id, Offered { settings, runner, _is_withdrawn_on_drop, worker, assignments: OrderedMap::new() });
+            .insert(id, Offered { settings, runner, _is_withdrawn_on_drop, worker, assignments: BTreeMap::new() });
         Ok(())
     }
 

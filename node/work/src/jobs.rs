@@ -1,5 +1,6 @@
 //! Exchanges the records of jobs with the keepers, and stores them in the state directory. A cluster without jobs sends nothing.
 
+use std::collections::BTreeSet;
 use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,7 +8,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use swimring_forwarder::wire::Scope;
 use swimring_membership::Instance;
-use swimring_membership::ordered::OrderedSet;
 use swimring_proto::jobs::{Board, Exchange, JobId, JobReport, Keepers, Record, Trouble};
 use swimring_runtime::calls::CallOptions;
 use swimring_runtime::host::Host;
@@ -185,10 +185,10 @@ impl Jobs {
 
     async fn set_gauges(&self, host: &Host) {
         self.wait_for(|state| state.board.changes() > 0).await;
-        let mut shown = OrderedSet::<String>::new();
+        let mut shown = BTreeSet::<String>::new();
         loop {
             let reports = self.kept_reports(host);
-            let names = OrderedSet::from_iter(reports.iter().map(|job| job.name.clone()));
+            let names = BTreeSet::from_iter(reports.iter().map(|job| job.name.clone()));
             // A gauge cannot be removed.
             let forgotten =
                 shown.difference(&names).map(|name| JobReport { name: name.clone(), ..JobReport::default() });

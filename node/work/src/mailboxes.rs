@@ -1,10 +1,10 @@
 //! The mailboxes of the shards of one work.
 
+use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::sync::{Arc, Weak};
 
 use swimring_membership::Instant;
-use swimring_membership::ordered::OrderedMap;
 use swimring_runtime::lock::Lock;
 use tokio::task::coop::cooperative;
 use tokio_util::sync::CancellationToken;
@@ -17,7 +17,7 @@ use crate::handover::keys::TaskLimits;
 use crate::handover::mailbox::{Mailbox, Next};
 
 #[derive(Default)]
-pub struct ShardMailboxes(Lock<OrderedMap<ShardId, Weak<ShardInbox>>>);
+pub struct ShardMailboxes(Lock<BTreeMap<ShardId, Weak<ShardInbox>>>);
 
 /// The invocations of one shard's task.
 pub struct ShardInbox {

@@ -1,7 +1,8 @@
 //! Finds the member that runs a shard, for calls and requests. The node need not offer the work itself.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
-use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{NodeId, OfferId};
 use swimring_proto::view::View;
 use swimring_runtime::lock::Lock;
@@ -43,9 +44,9 @@ pub struct RunningShard {
 #[derive(Default)]
 pub struct ShardDirectory {
     /// The owners of each work's shards, and the version of the view that has them.
-    owners: Lock<OrderedMap<OfferId, (u64, Vec<NodeId>)>>,
+    owners: Lock<BTreeMap<OfferId, (u64, Vec<NodeId>)>>,
     /// The last task of each shard at this node.
-    started: Lock<OrderedMap<(OfferId, ShardId), RunningShard>>,
+    started: Lock<BTreeMap<(OfferId, ShardId), RunningShard>>,
 }
 
 impl ShardDirectory {

@@ -1,9 +1,9 @@
 //! What has recently gone wrong with the commands of actors, at their callers and at their owners. `status` shows it.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use swimring_membership::Instant;
-use swimring_membership::ordered::OrderedMap;
 use swimring_proto::member_report::{ActorTrouble, TroubleKind};
 use swimring_runtime::failures::shortened;
 use swimring_runtime::lock::Lock;
@@ -14,7 +14,7 @@ pub(super) const SHOWN_FOR: Duration = Duration::from_secs(60);
 
 /// By the name of the actors.
 #[derive(Default)]
-pub struct Troubles(Lock<OrderedMap<(&'static str, TroubleKind), Recent>>);
+pub struct Troubles(Lock<BTreeMap<(&'static str, TroubleKind), Recent>>);
 
 struct Recent {
     shown_until: Instant,

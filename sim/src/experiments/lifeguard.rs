@@ -4,11 +4,11 @@
 //! Some of 128 members, always the same ones, are blocked together, just before they send and just after they receive. A false
 //! positive is any declaration, by any member, that one of the other members has failed.
 
+use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Instant, Preset, Rng, Settings};
 
 use super::{ExperimentError, Extent, Line};
@@ -148,7 +148,7 @@ struct Tally {
     runs: u64,
     false_positives: u64,
     false_positives_at_healthy: u64,
-    by_slow: OrderedMap<usize, [u64; 2]>,
+    by_slow: BTreeMap<usize, [u64; 2]>,
     messages: u64,
     bytes: u64,
     /// Milliseconds until the first healthy member declared a slow one failed, for each slow member that was detected. `full_ms` is
@@ -181,7 +181,7 @@ impl Tally {
         let slow = &outcome.schedule.slow;
         for subject in slow {
             let noticed = outcome.failures.iter().filter(|failure| failure.subject == *subject);
-            let mut seen = OrderedMap::new();
+            let mut seen = BTreeMap::new();
             for failure in noticed.filter(|failure| !slow.contains(&failure.observer)) {
                 let after = failure.at.since(outcome.began).as_millis() as u32;
                 seen.entry(failure.observer).or_insert(after);
@@ -248,7 +248,7 @@ pub(super) fn run(extent: &Extent<'_>, json: bool) -> Result<ExitCode, Experimen
     let rows = || (0..contenders.len()).filter(|row| wanted(*row));
     let numbers = (0..extent.repetitions)
         .flat_map(|repetition| rows().flat_map(move |row| (0..CELLS).map(move |cell| number(repetition, row, cell))));
-    let mut progress = Progress::<OrderedMap<String, Tally>>::read(extent.kept_in, "experiment lifeguard".into())?;
+    let mut progress = Progress::<BTreeMap<String, Tally>>::read(extent.kept_in, "experiment lifeguard".into())?;
     let one = |number: u64| {
         let row = number / CELLS as u64 % contenders.len() as u64;
         let cell = number % CELLS as u64;
@@ -360,7 +360,7 @@ fn of_ten_repetitions(measured: &Measured) -> Option<impl Fn(u64) -> u64> {
     whole.then_some(move |count: u64| (count * 10 + repetitions / 2) / repetitions)
 }
 
-fn print(contenders: &[Contender], tallies: &OrderedMap<String, Tally>, json: bool) {
+fn print(contenders: &[Contender], tallies: &BTreeMap<String, Tally>, json: bool) {
     let lines: Vec<_> = contenders
         .iter()
         .filter_map(|contender| {
@@ -377,7 +377,7 @@ fn print(contenders: &[Contender], tallies: &OrderedMap<String, Tally>, json: bo
         }),
     };
     let run = contenders.iter().filter(|contender| tallies.contains_key(contender.name));
-    let models: OrderedMap<_, _> = run.map(|contender| (contender.name, settings_of(contender))).collect();
+    let models: BTreeMap<_, _> = run.map(|contender| (contender.name, settings_of(contender))).collect();
     if json {
         crate::say!("{}", serde_json::json!({ "rows": lines, "model": models }));
         return;

@@ -4,11 +4,10 @@
 //! A blocked member stops just before it sends and just after it receives, while its timers continue. Each of its loops waits
 //! with its next message, and incoming packets queue up. When the block ends, both continue.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use serde::Serialize;
-use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Instant, Rng};
 
 use crate::experiments::logarithm::log2_milli;
@@ -221,7 +220,7 @@ struct Member {
     probe: Option<Probe>,
     /// Whether a probe is due that has to wait for the current one.
     tick_waits: bool,
-    relays: OrderedMap<u32, Relay>,
+    relays: BTreeMap<u32, Relay>,
     gossip: Gossip,
     /// The peer for the next exchange of full state, if the member was blocked before it could begin.
     push_pull: Option<Id>,
@@ -277,7 +276,7 @@ impl Cluster {
                 seq: 0,
                 probe: None,
                 tick_waits: false,
-                relays: OrderedMap::new(),
+                relays: BTreeMap::new(),
                 gossip: Gossip::default(),
                 push_pull: None,
                 blocked: false,

@@ -1,5 +1,6 @@
 //! The application that each node of an incident runs: its Redis port, methods, effects, shards, jobs and tasks for keys.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -9,7 +10,6 @@ use swimring::test_kit::incident::ClientShutdown;
 use swimring::test_kit::incident::player::Stage;
 use swimring::test_kit::incident::redis::RedisPort;
 use swimring::{Activation, Actor, Builder, Copies, Effect, MapOf, Method, Shard, Shards, StartError, Swimring, Tick};
-use swimring_membership::ordered::OrderedMap;
 use swimring_runtime::lock::Lock;
 use tokio::time::sleep;
 
@@ -51,7 +51,7 @@ pub(super) struct Application {
     work: Arc<[Work]>,
     copies: Copies,
     /// Of the last process of each node.
-    redis_ports: Arc<Lock<OrderedMap<usize, RedisPort>>>,
+    redis_ports: Arc<Lock<BTreeMap<usize, RedisPort>>>,
 }
 
 impl Application {

@@ -1,11 +1,10 @@
 //! What must hold in an incident, the rules that allow an impact, and what the checks of one run have found.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Display, Formatter};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use swimring_membership::ordered::OrderedMap;
 
 use super::anomalies::Miss;
 use super::impact::Missed;
@@ -170,10 +169,10 @@ pub(crate) struct Findings {
     /// The first ones of each property, the earliest first.
     pub(crate) violations: Vec<Violation>,
     /// How often each property did not hold.
-    pub(crate) broken: OrderedMap<Property, u64>,
-    pub(crate) checks: OrderedMap<Property, u64>,
+    pub(crate) broken: BTreeMap<Property, u64>,
+    pub(crate) checks: BTreeMap<Property, u64>,
     /// How often each rule has allowed something.
-    pub(crate) rules: OrderedMap<Rule, u64>,
+    pub(crate) rules: BTreeMap<Rule, u64>,
     /// Keys with too many concurrent operations for the search of a linearization.
     pub(crate) undecided: BTreeSet<String>,
     /// What the `expect` statements that do not hold are about.

@@ -1,10 +1,10 @@
 //! The `scenarios` command of 0.1.3: a sweep of the profile with the name of a family.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::process::ExitCode;
 
 use serde::Serialize;
-use swimring_membership::ordered::OrderedMap;
 
 use super::incidents::{self, Scripts, Sweep};
 use super::progress::Progress;
@@ -40,7 +40,7 @@ pub struct Summary {
     family: Family,
     seeds: u64,
     /// How often each property was checked.
-    checks: OrderedMap<String, u64>,
+    checks: BTreeMap<String, u64>,
     #[serde(flatten)]
     sweep: incidents::sweep::Summary,
 }
@@ -55,8 +55,8 @@ pub fn sweep(family: Family, seeds: Range<u64>, jobs: usize, until_failure: bool
     Summary { family, seeds: sweep.plans, checks: checks(family, &sweep.oracles), sweep }
 }
 
-fn checks(family: Family, counts: &OrderedMap<Property, u64>) -> OrderedMap<String, u64> {
-    let mut checks = OrderedMap::from_iter(counts.iter().map(|(property, count)| (property.to_string(), *count)));
+fn checks(family: Family, counts: &BTreeMap<Property, u64>) -> BTreeMap<String, u64> {
+    let mut checks = BTreeMap::from_iter(counts.iter().map(|(property, count)| (property.to_string(), *count)));
     for (_, name, successor) in FORMER_PROPERTIES.into_iter().filter(|(of, ..)| *of == family) {
         checks.insert(name.into(), counts.get(&successor).copied().unwrap_or(0));
     }

@@ -1,11 +1,11 @@
 //! The recent refusals between this node and other clusters, for `swimring status`.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use swimring_membership::Instant;
-use swimring_membership::ordered::OrderedMap;
 
 use super::Objection;
 
@@ -23,7 +23,7 @@ pub struct Refused {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Refusals(OrderedMap<SocketAddr, (Objection, Instant)>);
+pub(super) struct Refusals(BTreeMap<SocketAddr, (Objection, Instant)>);
 
 impl Refusals {
     pub(super) fn note(&mut self, now: Instant, address: SocketAddr, objection: Objection) {

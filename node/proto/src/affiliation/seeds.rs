@@ -3,10 +3,10 @@
 //! The address of a host name or of a list can pass to another machine between two lookups. So if a stranger answers at
 //! a seed, the node looks its seeds up again before it believes that they lead there.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use swimring_membership::Instant;
-use swimring_membership::ordered::{OrderedMap, OrderedSet};
 
 /// The result of looking up all seeds.
 #[derive(Clone, Debug, Default)]
@@ -17,9 +17,9 @@ pub struct Lookup {
     /// The seeds as they are written. Discovered ones that stand for this node are left out, because any cluster lists them.
     pub names: Vec<String>,
     /// The last known addresses of all seeds.
-    pub addresses: OrderedSet<SocketAddr>,
+    pub addresses: BTreeSet<SocketAddr>,
     /// Those of them whose last lookup has failed.
-    pub outdated: OrderedSet<SocketAddr>,
+    pub outdated: BTreeSet<SocketAddr>,
     /// This node's gossip address.
     pub own: Option<SocketAddr>,
 }
@@ -30,7 +30,7 @@ pub(super) struct Seeds {
     last: Lookup,
     digest: Option<u64>,
     /// The seeds at which a stranger has answered.
-    strangers: OrderedMap<SocketAddr, Stranger>,
+    strangers: BTreeMap<SocketAddr, Stranger>,
     wants_lookup: bool,
     has_unpolled_names: bool,
 }
@@ -48,7 +48,7 @@ impl Seeds {
             are_discovered,
             last: Lookup::default(),
             digest: None,
-            strangers: OrderedMap::new(),
+            strangers: BTreeMap::new(),
             wants_lookup: false,
             has_unpolled_names: false,
         }
@@ -142,7 +142,7 @@ impl Seeds {
     }
 }
 
-fn digest_of(addresses: &OrderedSet<SocketAddr>) -> Option<u64> {
+fn digest_of(addresses: &BTreeSet<SocketAddr>) -> Option<u64> {
     let mut hasher = blake3::Hasher::new_derive_key("swimring 1 seeds");
     for address in addresses {
         hasher.update(format!("{address} ").as_bytes());

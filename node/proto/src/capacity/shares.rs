@@ -4,7 +4,8 @@
 //! first of each zone comes before all others. A share is the chance of a rank among the holders, integrated over the
 //! member's time of arrival. That needs no ring, and is what a ring with many arcs comes close to.
 
-use swimring_membership::ordered::{OrderedMap, sort_by_key};
+use std::collections::BTreeMap;
+
 use swimring_ring::RingMember;
 
 /// The ratio of one time of the integration to the one before. The error is far below a millionth.
@@ -35,14 +36,14 @@ type Zone = Vec<u16>;
 /// The members that own keys, and how many of them hold each value.
 #[derive(Clone, Debug)]
 pub struct Layout {
-    zones: OrderedMap<Option<String>, Zone>,
+    zones: BTreeMap<Option<String>, Zone>,
     holders: usize,
 }
 
 impl Layout {
     /// `copies`: how many members hold a value besides its owner.
     pub fn new(seats: impl IntoIterator<Item = Seat>, copies: u8) -> Self {
-        let mut zones: OrderedMap<Option<String>, Zone> = OrderedMap::new();
+        let mut zones: BTreeMap<Option<String>, Zone> = BTreeMap::new();
         for Seat { weight, zone } in seats.into_iter().filter(|seat| seat.weight > 0) {
             zones.entry(zone).or_default().push(weight);
         }
@@ -102,11 +103,11 @@ impl Layout {
         let mates = self.zones.get(&seat.zone).map(|zone| without(zone, seat.weight)).unwrap_or_default();
         let mate = mates.last().map(|weight| Seat { weight: *weight, zone: seat.zone.clone() });
         let others = self.zones.iter().filter(|(name, _)| **name != seat.zone);
-        let different: OrderedMap<&Zone, &Option<String>> = others.map(|(name, zone)| (zone, name)).collect();
+        let different: BTreeMap<&Zone, &Option<String>> = others.map(|(name, zone)| (zone, name)).collect();
         let heaviest =
             different.iter().filter_map(|(zone, name)| Some(Seat { weight: *zone.last()?, zone: (*name).clone() }));
         let mut heaviest = Vec::from_iter(heaviest);
-        sort_by_key(&mut heaviest, |seat| std::cmp::Reverse(seat.weight));
+        heaviest.sort_by_key(|seat| std::cmp::Reverse(seat.weight));
         mate.into_iter().chain(heaviest).take(LOSSES_MAX).collect()
     }
 
@@ -125,7 +126,7 @@ impl Layout {
         seats: impl IntoIterator<Item = &'a Seat>,
         compute: impl Fn(&Self, &Seat) -> T,
     ) -> Vec<T> {
-        let mut known = OrderedMap::new();
+        let mut known = BTreeMap::new();
         let of_kind = |seat: &Seat| {
             let kind = (seat.weight, self.zones.get(&seat.zone));
             *known.entry(kind).or_insert_with(|| compute(self, seat))

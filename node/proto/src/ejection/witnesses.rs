@@ -2,9 +2,9 @@
 //!
 //! It pings the first one whenever that has answered nothing for a while, and all of them once there is a doubt.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Formats, Instance, NodeId};
 
 use crate::view::View;
@@ -46,7 +46,7 @@ enum Contact {
 
 /// The witnesses of one node.
 #[derive(Debug, Default)]
-pub struct Witnesses(OrderedMap<Instance, Contact>);
+pub struct Witnesses(BTreeMap<Instance, Contact>);
 
 impl Witnesses {
     /// Returns the heartbeat, and the processes to ping. `has_answered` says whether a process has answered anything

@@ -2,7 +2,8 @@
 //!
 //! The member decides itself, by the records of the others. It has these before it joins, so it never owns a key by mistake.
 
-use swimring_membership::ordered::OrderedSet;
+use std::collections::BTreeSet;
+
 use swimring_membership::{Member, Membership, NodeId};
 
 use super::Reason;
@@ -14,7 +15,7 @@ pub(crate) struct Gate {
     /// The operator accepts the end of epochs.
     is_open: bool,
     /// The other present members that follow epochs.
-    followers: OrderedSet<NodeId>,
+    followers: BTreeSet<NodeId>,
     /// It stays true while this node is cut off from all owners. After a restart, the state directory tells.
     are_epochs_on: bool,
     owns_keys: bool,

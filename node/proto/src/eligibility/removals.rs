@@ -3,11 +3,11 @@
 //! A node cannot tell the failure of its own link from that of the whole network. So when it returns, each neighbour that
 //! has removed it without being cut off itself sends it a [`Testimony`]. A removal counts if most members testify.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use swimring_membership::codec::Malformed;
-use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Incarnation, Instant, NodeId};
 
 use crate::envelope;
@@ -48,7 +48,7 @@ pub(crate) struct Witness {
     /// Until then, this node's removals may follow from a silence of all members.
     doubts_until: Instant,
     /// For members that are still listed, and have not been told.
-    owed: OrderedMap<NodeId, Testimony>,
+    owed: BTreeMap<NodeId, Testimony>,
 }
 
 impl Witness {
@@ -100,7 +100,7 @@ pub(crate) enum Removal {
 #[derive(Debug, Default)]
 pub(crate) struct Removals {
     /// When each member has testified to a removal that has not been counted.
-    testimonies: OrderedMap<NodeId, Instant>,
+    testimonies: BTreeMap<NodeId, Instant>,
     /// When the last one was counted, and the node's incarnation then.
     last: Option<(Instant, Incarnation)>,
     /// One that was counted, and when the node acts on it.

@@ -1,7 +1,8 @@
 //! All records that one node knows. Each change has a number, so two nodes exchange only what is new.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
-use swimring_membership::ordered::{OrderedMap, sort_by_key};
 
 use super::{JobId, Record};
 
@@ -25,7 +26,7 @@ pub struct Exchange {
 #[derive(Debug, Default)]
 pub struct Board {
     /// With the number of their last change.
-    records: OrderedMap<JobId, (u64, Record)>,
+    records: BTreeMap<JobId, (u64, Record)>,
     changes: u64,
 }
 
@@ -81,7 +82,7 @@ impl Board {
     /// The records that have changed after the change with this number.
     pub fn since(&self, change: u64) -> Exchange {
         let mut changed = Vec::from_iter(self.records.values().filter(|(number, _)| *number > change));
-        sort_by_key(&mut changed, |(number, _)| *number);
+        changed.sort_by_key(|(number, _)| *number);
         let has_more = changed.len() > RECORDS_MAX;
         changed.truncate(RECORDS_MAX);
         let until = changed.last().map_or(self.changes, |(number, _)| *number);

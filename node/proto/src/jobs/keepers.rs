@@ -1,8 +1,8 @@
 //! The members that keep the records, how far this node has exchanged its board with each, and what time it is by their clocks.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Formats, Instance, Instant, Member, Phase};
 
 use super::{Board, Exchange};
@@ -16,7 +16,7 @@ const CLOCK_TOLERANCE_MS: u64 = 2_000;
 
 #[derive(Debug, Default)]
 pub struct Keepers {
-    others: OrderedMap<Instance, Keeper>,
+    others: BTreeMap<Instance, Keeper>,
     pub includes_me: bool,
     /// In each round, this node exchanges its changes with all keepers. 0: it knows of no job.
     round: u64,

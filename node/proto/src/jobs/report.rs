@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use swimring_membership::ordered::sort_by_key;
 use swimring_membership::{Formats, OfferId};
 
 use super::record::GRACE_MS;
@@ -59,7 +58,7 @@ pub struct JobReport {
 /// Of each job, the report of the member that knows most.
 pub fn newest_reports<'a>(members: impl Iterator<Item = &'a MemberReport>) -> Vec<&'a JobReport> {
     let mut all = Vec::from_iter(members.flat_map(|member| &member.jobs));
-    sort_by_key(&mut all, |job| job.revision);
+    all.sort_by_key(|job| job.revision);
     BTreeMap::from_iter(all.into_iter().map(|job| (&job.name, job))).into_values().collect()
 }
 

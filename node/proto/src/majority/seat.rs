@@ -1,8 +1,9 @@
 //! Which answers make a quorum for [support](crate::support), also while the voters change.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 use swimring_membership::NodeId;
-use swimring_membership::ordered::OrderedMap;
 
 use super::Majority;
 use super::voters::{Edition, Voter};
@@ -59,7 +60,7 @@ impl Majority {
     pub(crate) fn is_quorum_of<'a>(&self, seats: impl Iterator<Item = (NodeId, &'a Seat)>) -> bool {
         let Some(voters) = &self.state.voters else { return false };
         let counts = |seat: &Seat| self.is_related(seat) && !self.is_outdated_by(seat);
-        let seats: OrderedMap<NodeId, &Seat> = seats.filter(|(_, seat)| counts(seat)).collect();
+        let seats: BTreeMap<NodeId, &Seat> = seats.filter(|(_, seat)| counts(seat)).collect();
         let is_quorum = |members: &[Voter]| self.is_quorum_by(members, |node| Some(seats.get(&node)?.token));
         let current = seats.values().filter(|seat| seat.edition >= Some(voters.edition));
         is_quorum(&voters.members) && current.filter_map(|seat| seat.accepted.as_deref()).all(is_quorum)

@@ -116,7 +116,7 @@ struct Cluster {
     nodes: Vec<Node>,
     in_flight: Vec<Packet>,
     /// Each list that any node has adopted.
-    chosen: OrderedMap<Edition, (Vec<Voter>, List)>,
+    chosen: BTreeMap<Edition, (Vec<Voter>, List)>,
     /// The share of messages that are lost, and of those that are doubled, in millionths.
     fault_rate: u32,
     rng: Rng,
@@ -143,7 +143,7 @@ impl Cluster {
             now,
             nodes: Vec::new(),
             in_flight: Vec::new(),
-            chosen: OrderedMap::new(),
+            chosen: BTreeMap::new(),
             fault_rate: 0,
             rng: Rng::new(seed),
         };

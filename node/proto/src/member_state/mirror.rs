@@ -6,7 +6,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Instance, Member, NodeId};
 
 use super::{Batch, ENTRY_BYTES};
@@ -51,7 +50,7 @@ struct Departed {
 
 #[derive(Debug, Default)]
 pub struct Mirror {
-    authors: OrderedMap<NodeId, Author>,
+    authors: BTreeMap<NodeId, Author>,
     /// The unread keys. Each keeps its turn when it changes again, so a busy key holds up no other.
     turns: BTreeMap<u64, (NodeId, Key)>,
     last_turn: u64,

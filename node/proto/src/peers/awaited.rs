@@ -1,11 +1,10 @@
 //! Processes to which calls wait for a connection, until a dial shows whether there will be one.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use swimring_forwarder::Unsent;
-use swimring_membership::ordered::{OrderedMap, OrderedSet};
 use swimring_membership::{Instance, Instant, Peer};
 
 use super::interface::{Route, Target};
@@ -17,7 +16,7 @@ const FAILURE_COUNTS: Duration = Duration::from_secs(20);
 /// The awaited processes of each peer, and those that could not be connected.
 #[derive(Debug, Default)]
 pub(super) struct Awaited {
-    by_peer: OrderedMap<Peer, OrderedSet<Instance>>,
+    by_peer: BTreeMap<Peer, BTreeSet<Instance>>,
     unreached: VecDeque<(Instance, Unsent)>,
 }
 
@@ -69,7 +68,7 @@ impl Peers {
     /// Stops waiting for the processes for which `is_gone` holds.
     pub fn give_up_awaited(&mut self, is_gone: impl Fn(Instance) -> bool) {
         for awaited in self.awaited.by_peer.values_mut() {
-            let (gone, left) = std::mem::take(awaited).into_iter().partition::<OrderedSet<_>, _>(|to| is_gone(*to));
+            let (gone, left) = std::mem::take(awaited).into_iter().partition::<BTreeSet<_>, _>(|to| is_gone(*to));
             *awaited = left;
             self.awaited.unreached.extend(gone.into_iter().map(|to| (to, Unsent::Unreachable)));
         }

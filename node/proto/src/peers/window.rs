@@ -3,11 +3,10 @@
 //! When many nodes start at once, each has to connect to all others. If all these handshakes shared the CPU, each would exceed its
 //! timeout and be made again. Waiting also saves dials, because the other end often connects first.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use swimring_membership::Instant;
-use swimring_membership::ordered::OrderedSet;
 
 use super::interface::{DialId, Target};
 use super::{Need, Peers};
@@ -35,7 +34,7 @@ const ESTIMATE_LASTS: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Default)]
 pub(super) struct DialWindow {
-    slots: OrderedSet<DialId>,
+    slots: BTreeSet<DialId>,
     /// The targets that wait for a slot. The one that was needed last comes first, so that probes and calls pass planned dials.
     queued: VecDeque<(Target, Need)>,
     /// How long the dials of most live targets take. The estimate rises at once, and falls gradually.

@@ -4,9 +4,9 @@
 //! have missed a refutation. So a countdown begins with a majority from after the suspicion, and ends with one that has
 //! this node's view.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Instant, NodeId};
 
 use crate::leases::RIVALS_END_WITHIN;
@@ -51,7 +51,7 @@ impl Countdown {
 
 /// One for each suspect or removed member that may still have a lease.
 #[derive(Debug, Default)]
-pub(super) struct Countdowns(OrderedMap<NodeId, Countdown>);
+pub(super) struct Countdowns(BTreeMap<NodeId, Countdown>);
 
 impl Countdowns {
     pub(super) fn begin(&mut self, now: Instant, suspect: NodeId) {

@@ -1,6 +1,7 @@
 //! One poll, and the grants that follow from its answers.
 
-use swimring_membership::ordered::OrderedMap;
+use std::collections::BTreeMap;
+
 use swimring_membership::{Instant, LeaseScope, NodeId};
 
 use super::lengths::{millis, span};
@@ -15,7 +16,7 @@ pub(super) struct Poll {
     pub(super) named: Vec<Named>,
     /// Whether a quorum is expected without the voters that have just restarted. Their doubts would hold up failovers.
     skips_doubters: bool,
-    answers: OrderedMap<NodeId, Received>,
+    answers: BTreeMap<NodeId, Received>,
     /// `None` until a quorum has answered.
     outcome: Option<Outcome>,
 }
@@ -35,7 +36,7 @@ struct Outcome {
 
 impl Poll {
     pub(super) fn new(began: Instant, named: Vec<Named>, skips_doubters: bool) -> Self {
-        Self { began, named, skips_doubters, answers: OrderedMap::new(), outcome: None }
+        Self { began, named, skips_doubters, answers: BTreeMap::new(), outcome: None }
     }
 
     pub(super) fn has_quorum(&self) -> bool {

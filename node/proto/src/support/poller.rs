@@ -3,10 +3,9 @@
 //! A node polls if its grants stay away, and continues until it gets one from a member with a lower id. That only saves
 //! messages: no promise depends on there being one poller.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Instant, Membership, NodeId, Rng};
 
 use super::lengths::Lengths;
@@ -39,7 +38,7 @@ struct Heard {
 pub(super) struct Poller {
     /// The oldest first.
     polls: VecDeque<Poll>,
-    heard: OrderedMap<NodeId, Heard>,
+    heard: BTreeMap<NodeId, Heard>,
     /// The shortest lease for keys that a member asks for. It sets the pace.
     shortest: Duration,
     pause_min: Duration,
@@ -62,7 +61,7 @@ impl Poller {
     pub(super) fn new(rng: Rng) -> Self {
         Self {
             polls: VecDeque::new(),
-            heard: OrderedMap::new(),
+            heard: BTreeMap::new(),
             shortest: leases::KEYS,
             pause_min: PAUSE_MIN,
             polled_at: Instant::ORIGIN,

@@ -1,9 +1,9 @@
 //! Until when each member may have a lease. A voter's record and the sum of a quorum's answers both have this form.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Instant, LeaseScope, NodeId};
 
 use super::lengths::Lengths;
@@ -55,7 +55,7 @@ impl Promise {
 
 /// By the clock of the node that keeps them.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Promises(OrderedMap<NodeId, Promise>);
+pub(super) struct Promises(BTreeMap<NodeId, Promise>);
 
 /// Promises in a message.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]

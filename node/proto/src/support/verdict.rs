@@ -1,6 +1,7 @@
 //! Which members may have had a lease when a poll began. Each other member has to begin a new term.
 
-use swimring_membership::ordered::OrderedMap;
+use std::collections::BTreeMap;
+
 use swimring_membership::{Instant, LeaseScope, Membership, NodeId, State};
 
 use super::Unsupported;
@@ -13,7 +14,7 @@ use super::promises::Promises;
 pub(super) struct Verdict {
     /// Not later than the poll began.
     pub(super) polled_at: Instant,
-    holders: OrderedMap<NodeId, Holder>,
+    holders: BTreeMap<NodeId, Holder>,
 }
 
 impl Verdict {

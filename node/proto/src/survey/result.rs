@@ -1,7 +1,8 @@
 //! What a survey has found. The rules of `swimring status` build on it, in the package `swimring`.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
-use swimring_membership::ordered::OrderedSet;
 
 use super::SurveyedMember;
 use crate::capacity::Census;
@@ -114,7 +115,7 @@ impl Survey {
     }
 
     /// The members, and the addresses of the silent seeds, that may have missing values.
-    pub fn gap_members(&self) -> OrderedSet<&String> {
+    pub fn gap_members(&self) -> BTreeSet<&String> {
         self.members.iter().flat_map(|member| &member.report.gap_members).collect()
     }
 

@@ -1,10 +1,9 @@
 //! The owners of a view and their ring. Rings take long to build, so they are built on first use, derived from a similar
 //! one, and shared.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 
-use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Member, Members, NodeId};
 use swimring_ring::{Placement, Ring, RingMember};
 
@@ -15,10 +14,10 @@ pub struct Rings(Mutex<Cache>);
 #[derive(Debug, Default)]
 struct Cache {
     /// By log2 of the number of arcs, and by the roster's digest of its owners.
-    owners: OrderedMap<(u32, u128), Weak<Owners>>,
+    owners: BTreeMap<(u32, u128), Weak<Owners>>,
     /// At this number of entries in `owners` the unused ones are removed.
     owners_max: usize,
-    by_digest: OrderedMap<u128, Weak<Ring>>,
+    by_digest: BTreeMap<u128, Weak<Ring>>,
     /// The rings that were built last, the newest at the end.
     recent: VecDeque<Weak<Ring>>,
 }

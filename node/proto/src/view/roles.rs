@@ -3,9 +3,9 @@
 //! While all owners of the ring list a service, and no other member does, the ring itself decides. So a cluster of one
 //! program pays nothing for roles.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;
 
-use swimring_membership::ordered::{OrderedMap, OrderedSet};
 use swimring_membership::{Member, OfferId, Record};
 use swimring_ring::{Ranking, RingMember};
 
@@ -32,7 +32,7 @@ pub fn listed_id(service: &str) -> Option<OfferId> {
 
 /// The services of a view whose keys the ring alone does not decide.
 #[derive(Debug, Default)]
-pub(super) struct Roles(OrderedMap<OfferId, Role>);
+pub(super) struct Roles(BTreeMap<OfferId, Role>);
 
 /// The members that own the keys of one service.
 #[derive(Debug)]
@@ -50,10 +50,10 @@ impl Roles {
         if runs_one_program(view) || view.awaits_rivals() {
             return Self::default();
         }
-        let services: OrderedSet<OfferId> =
+        let services: BTreeSet<OfferId> =
             view.members().flat_map(|member| services_of(&member.record)).copied().collect();
         let has_unlisted_owner = view.members_by_lease().any(|member| member.owns() && !lists_its_services(member));
-        let mut roles = OrderedMap::new();
+        let mut roles = BTreeMap::new();
         for service in services {
             let serves = |member: &Member| member.serves() && member.record.offers().lists(service);
             let servers: Vec<RingMember> =

@@ -3,11 +3,11 @@
 //! With its answer to a message, a member gives the publisher a [`Summary`] of its subscriptions, which is valid for a few seconds. Before it
 //! confirms a subscription that such a summary lacks, it revokes that summary.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use swimring_membership::codec::Blob;
-use swimring_membership::ordered::{OrderedMap, OrderedSet};
 use swimring_membership::{Instance, Instant, State};
 use swimring_ring::KeyHash;
 
@@ -74,8 +74,8 @@ impl Grant {
 #[derive(Debug, Default)]
 pub(super) struct Interest {
     /// How many subscriptions each bucket has.
-    counts: OrderedMap<Bucket, usize>,
-    granted: OrderedMap<Instance, Lease>,
+    counts: BTreeMap<Bucket, usize>,
+    granted: BTreeMap<Instance, Lease>,
 }
 
 impl Interest {
@@ -102,7 +102,7 @@ impl Interest {
     }
 
     /// The summaries by which publishers would hold back messages for these buckets.
-    pub(super) fn to_revoke(&self, now: Instant, buckets: &OrderedSet<Bucket>) -> Vec<Grant> {
+    pub(super) fn to_revoke(&self, now: Instant, buckets: &BTreeSet<Bucket>) -> Vec<Grant> {
         let is_outdated = |lease: &Lease| now < lease.until && !buckets.iter().all(|bucket| lease.summary.has(*bucket));
         let outdated = self.granted.iter().filter(|(_, lease)| is_outdated(lease));
         outdated.map(|(publisher, lease)| Grant { publisher: *publisher, until: lease.until }).collect()
@@ -119,7 +119,7 @@ impl Interest {
 
 /// The summaries that this node has of other members.
 #[derive(Debug, Default)]
-pub(super) struct Audiences(OrderedMap<Instance, Audience>);
+pub(super) struct Audiences(BTreeMap<Instance, Audience>);
 
 #[derive(Debug)]
 struct Audience {

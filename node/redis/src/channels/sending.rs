@@ -1,5 +1,6 @@
 //! Sends messages to the subscribers of all nodes. A member that does not answer delays only its own messages.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -7,7 +8,6 @@ use futures_util::future::join_all;
 use swimring_forwarder::Outcome;
 use swimring_membership::NodeId;
 use swimring_membership::codec::{self, Slice};
-use swimring_membership::ordered::OrderedSet;
 use swimring_runtime::calls::Calls;
 use swimring_values::encode;
 use tokio::sync::oneshot;
@@ -146,7 +146,7 @@ impl Channels {
     }
 
     /// Waits until no member holds back messages for these buckets.
-    pub(crate) async fn announce(&self, calls: &Arc<Calls>, buckets: &OrderedSet<Bucket>) {
+    pub(crate) async fn announce(&self, calls: &Arc<Calls>, buckets: &BTreeSet<Bucket>) {
         let outdated = self.interest.lock().to_revoke(calls.clock.now(), buckets);
         join_all(outdated.into_iter().map(|grant| self.revoke(calls, grant))).await;
     }

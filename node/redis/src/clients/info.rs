@@ -1,9 +1,9 @@
 //! What a node says of itself: `INFO`, `CONFIG GET`, `HELLO` and `COMMAND`.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use swimring_membership::ordered::OrderedMap;
 use swimring_proto::member_report::MemoryUse;
 use swimring_proto::report::SavingReport;
 use swimring_proto::requests::SLOW_FROM;
@@ -183,7 +183,7 @@ pub(super) fn config(patterns: &[Bytes], data: &StoreInfo) -> Reply {
         ("slowlog-max-len", &slow_entries_max),
         ("timeout", "0"),
     ];
-    let mut wanted = OrderedMap::new();
+    let mut wanted = BTreeMap::new();
     for pattern in patterns.iter().map(|pattern| Pattern::new(&pattern.to_ascii_lowercase())) {
         wanted.extend(settings.into_iter().filter(|(name, _)| pattern.matches(name.as_bytes())));
     }

@@ -1,13 +1,14 @@
 //! The clients that are connected to this node, for `CLIENT INFO`, `CLIENT LIST` and `CLIENT KILL`.
 
-use bytes::Bytes;
-use futures_util::task::AtomicWaker;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::task::Poll;
 use std::time::Duration;
-use swimring_membership::ordered::{OrderedMap, OrderedSet};
+
+use bytes::Bytes;
+use futures_util::task::AtomicWaker;
 use swimring_runtime::lock::Lock;
 use swimring_values::store::pool::Permit;
 use tokio::net::TcpStream;
@@ -37,7 +38,7 @@ pub(crate) struct Clients {
     so_far: AtomicU64,
     /// The number of the [`Stage`].
     stage: AtomicU8,
-    connected: Lock<OrderedMap<u64, Arc<Client>>>,
+    connected: Lock<BTreeMap<u64, Arc<Client>>>,
 }
 
 /// What other connections can see of a client, and how they end its connection.
@@ -211,7 +212,7 @@ impl Clients {
 /// Selects clients. A field that is `None` matches any.
 #[derive(Default)]
 struct Filter {
-    ids: Option<OrderedSet<u64>>,
+    ids: Option<BTreeSet<u64>>,
     address: Option<Bytes>,
     local: Option<Bytes>,
     kind: Option<&'static str>,

@@ -1,12 +1,12 @@
 //! Commands that look at the keys of all nodes.
 
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
 use swimring_membership::codec::{self, Slice};
-use swimring_membership::ordered::OrderedSet;
 use swimring_proto::view::View;
 use swimring_runtime::host::CALL_TIMEOUT;
 use swimring_values::encode;
@@ -103,7 +103,7 @@ async fn all_keys(redis: &Redis, database: u8, pattern: &[u8]) -> Answered {
 }
 
 /// Some keys of all nodes from a cursor on, and the cursor to continue with.
-async fn keys(redis: &Redis, scan: Scan<'_>, from: Cursor) -> Result<(OrderedSet<Vec<u8>>, Cursor), Answer> {
+async fn keys(redis: &Redis, scan: Scan<'_>, from: Cursor) -> Result<(BTreeSet<Vec<u8>>, Cursor), Answer> {
     let group_of = |name: &[u8]| (redis.host().hash(routing_key(scan.database, name)).0 >> (64 - GROUPS_LOG2)) as u32;
     let only_group = common_routing_key(scan.database).map(group_of);
     let from = only_group.map_or(from, |group| from.max(Cursor::before(group)));

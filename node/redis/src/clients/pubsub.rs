@@ -1,8 +1,9 @@
 //! Pub/sub: `SUBSCRIBE`, `PUBLISH` and their relatives. A message reaches each subscriber of each present member at most once.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use swimring_membership::codec::{self, Slice};
-use swimring_membership::ordered::OrderedSet;
 use swimring_values::encode;
 use tokio::task::coop::consume_budget;
 
@@ -40,7 +41,7 @@ impl SubscriptionCounts {
 pub(super) struct Subscriptions {
     redis: Redis,
     client: u64,
-    names: OrderedSet<(Kind, Bytes)>,
+    names: BTreeSet<(Kind, Bytes)>,
     counts: SubscriptionCounts,
     quota: Quota,
     /// Made with the first subscription.
@@ -60,7 +61,7 @@ impl Subscriptions {
         Self {
             redis,
             client,
-            names: OrderedSet::new(),
+            names: BTreeSet::new(),
             counts: SubscriptionCounts::default(),
             quota: Quota::default(),
             inbox: None,
@@ -116,7 +117,7 @@ impl Subscriptions {
         let all = || self.names.iter().filter(|(of, _)| *of == kind).map(|(_, name)| name.clone()).collect();
         let names: Vec<Bytes> = if names.is_empty() { all() } else { names.to_vec() };
         let mut answers = Vec::new();
-        let mut buckets = OrderedSet::new();
+        let mut buckets = BTreeSet::new();
         for name in &names {
             if subscribes && !self.names.contains(&(kind, name.clone())) {
                 if !self.quota.take(&[name]) {
@@ -204,7 +205,7 @@ async fn inspect(redis: &Redis, arguments: &[Bytes]) -> Answered {
 }
 
 /// The names of a kind that match `pattern`, and have subscribers at any member.
-async fn subscribed_names(redis: &Redis, kind: Kind, pattern: &[u8]) -> Result<OrderedSet<Vec<u8>>, Answer> {
+async fn subscribed_names(redis: &Redis, kind: Kind, pattern: &[u8]) -> Result<BTreeSet<Vec<u8>>, Answer> {
     let responses = ask_members(redis, &PubSubRequest::Names(kind, Slice(pattern))).await?;
     Ok(responses.into_iter().flat_map(|response| response.names).map(|name| name.0).collect())
 }

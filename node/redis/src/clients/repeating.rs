@@ -1,6 +1,7 @@
 //! Which commands a node repeats for its clients through a failover, and the ids that let each take effect once.
 
-use swimring_membership::ordered::OrderedMap;
+use std::collections::BTreeMap;
+
 use swimring_ring::KeyHash;
 use swimring_runtime::lock::Lock;
 use swimring_values::replica::stored::receipts::WriteId;
@@ -50,7 +51,7 @@ pub(crate) struct WriteIds(Lock<InUse>);
 
 #[derive(Default)]
 struct InUse {
-    slots: OrderedMap<KeyHash, Slots>,
+    slots: BTreeMap<KeyHash, Slots>,
     last_number: u64,
 }
 

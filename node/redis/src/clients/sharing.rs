@@ -2,6 +2,7 @@
 //!
 //! The calls that leave together are a *round*. Commands wait for other tasks that are ready, and on a busy node for the [turn] of their round.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -9,7 +10,6 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use smallvec::SmallVec;
 use swimring_membership::NodeId;
-use swimring_membership::ordered::OrderedMap;
 use swimring_runtime::calls::lanes::yield_once;
 use swimring_runtime::lock::Lock;
 use swimring_values::store::Store;
@@ -70,7 +70,7 @@ pub(crate) struct Sharing {
 
 #[derive(Default)]
 struct Open {
-    calls: OrderedMap<Route, Vec<Call>>,
+    calls: BTreeMap<Route, Vec<Call>>,
     /// How often a client has added commands.
     added: usize,
 }

@@ -1,5 +1,6 @@
 //! Counts the commands of a node's clients: for `INFO`, and through their meters for `status` and the metrics.
 
+use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::sync::OnceLock;
 use std::sync::atomic::AtomicU64;
@@ -8,7 +9,6 @@ use std::time::Duration;
 
 use metrics::Counter;
 use swimring_membership::Instant;
-use swimring_membership::ordered::OrderedMap;
 use swimring_runtime::calls::Calls;
 use swimring_runtime::lock::Lock;
 use swimring_runtime::telemetry::meter::{Ending, Meter};
@@ -47,7 +47,7 @@ pub(crate) struct Statistics {
     misses: AtomicU64,
     blocked: AtomicU64,
     records: Records,
-    errors: Lock<OrderedMap<String, (u64, Counter)>>,
+    errors: Lock<BTreeMap<String, (u64, Counter)>>,
     pub(super) slow_log: SlowLog,
 }
 

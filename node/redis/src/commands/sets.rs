@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use swimring_membership::Rng;
 use swimring_membership::codec::Slice;
-use swimring_membership::ordered::sort_by_key;
 use swimring_values::replica::stored::collection::{Collection, Edit, Element, Kind, encode_edits};
 
 use super::collections::{count, how_many, name_of};
@@ -80,7 +79,7 @@ fn probe<W>(database: &mut Database<'_, W>, name: &str, first: &[u8], others: &[
         sets.push(database.collection(key, Kind::Set)?);
     }
     if is_intersection {
-        sort_by_key(&mut sets, Collection::len);
+        sets.sort_by_key(Collection::len);
     }
     let mut members = Vec::from_iter(sets[0].all().map(Element::name));
     for other in &sets[1..] {

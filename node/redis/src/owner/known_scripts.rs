@@ -1,11 +1,11 @@
 //! The scripts that Redis clients have sent to this node, by their SHA-1, and what other nodes ask about them.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use swimring_membership::codec::{self, Blob, Slice};
-use swimring_membership::ordered::OrderedMap;
 use swimring_runtime::lock::Lock;
 use swimring_runtime::service::{Entry, Request, ServiceError, handler};
 use swimring_values::encode;
@@ -40,7 +40,7 @@ pub(crate) struct KnownScripts(Lock<Known>);
 
 #[derive(Debug, Default)]
 struct Known {
-    by_name: OrderedMap<String, Bytes>,
+    by_name: BTreeMap<String, Bytes>,
     bytes: usize,
 }
 

@@ -1,12 +1,12 @@
 //! Runs a [`Program`] on copies of its keys, without the lock of the store. Its changes are stored in one step, if nothing else has changed
 //! those keys meanwhile. Otherwise it runs again, while other commands on them wait.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::Either;
-use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Instant, Rng};
 use swimring_runtime::calls::CALL_TIMEOUT_MAX;
 use swimring_runtime::lock::Lock;
@@ -155,7 +155,7 @@ impl Runner {
         let is_long = program.scripts().any(|script| script.text.len() > QUICK_TEXT_BYTES_MAX);
         let tier = if is_long { Tier::Background } else { Tier::Quick };
         let memory_bytes_max = MEMORY_BYTES_MAX.min(self.pool.script_bytes_max() / MEMORY_COPIES);
-        Attempt { tier, memory_bytes_max, seed: self.draw_seed(), refused: OrderedMap::new() }
+        Attempt { tier, memory_bytes_max, seed: self.draw_seed(), refused: BTreeMap::new() }
     }
 
     /// Returns the encoded [`BatchReplies`]. The messages of scripts are sent once the changes are stored.

@@ -2,13 +2,13 @@
 //!
 //! The owner only wakes them. Their nodes then try the key with an ordinary command, so nothing here has to survive a move.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use swimring_membership::Instant;
 use swimring_membership::codec::Blob;
-use swimring_membership::ordered::OrderedMap;
 use swimring_ring::KeyHash;
 use swimring_runtime::calls::Calls;
 use swimring_runtime::calls::long_streams::StreamService;
@@ -48,7 +48,7 @@ struct Lines {
     store: Store,
     consumers: Arc<Consumers>,
     /// By stored key. Each has a task, which removes it.
-    open: Lock<OrderedMap<Vec<u8>, OpenLine>>,
+    open: Lock<BTreeMap<Vec<u8>, OpenLine>>,
 }
 
 #[derive(Default)]

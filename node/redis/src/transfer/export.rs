@@ -3,13 +3,13 @@
 //! That order does not depend on the members. All owners answer for a page under the same ring, so a key that moves is on exactly one.
 //! A key hash is read at one moment: for one page, or from a snapshot (`snapshots.rs`).
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use swimring_forwarder::wire::Scope;
 use swimring_membership::codec::{self, Blob};
-use swimring_membership::ordered::{OrderedMap, OrderedSet};
 use swimring_membership::{Instant, NodeId, State};
 use swimring_ring::KeyHash;
 use swimring_runtime::calls::CallOptions;
@@ -209,7 +209,7 @@ impl<'a> Listing<'a> {
 
     /// Adds each key hash as a whole, because the store's lock is held meanwhile.
     fn add_group(&mut self, all: &Entries, now: Instant, group: u16, is_wanted: impl Fn(KeyHash) -> bool) -> Added {
-        let mut by_key_hash: OrderedMap<u64, Vec<&Entry>> = OrderedMap::new();
+        let mut by_key_hash: BTreeMap<u64, Vec<&Entry>> = BTreeMap::new();
         for entry in self.left_in(all, now, group).filter(|entry| is_wanted(entry.key_hash())) {
             by_key_hash.entry(entry.key_hash().0).or_default().push(entry);
         }
@@ -385,7 +385,7 @@ async fn missed_members(node: &Host, expected: usize) -> Vec<String> {
 }
 
 /// The members that are considered dead, and may still come back.
-fn dead_members(node: &Host) -> OrderedSet<String> {
+fn dead_members(node: &Host) -> BTreeSet<String> {
     let view = node.view();
     let lost = node.deaths().into_iter().filter(|death| death.ago_s <= EXPECTED_FOR_S);
     let down = view.members().filter(|member| member.state == State::Down);

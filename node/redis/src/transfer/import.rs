@@ -1,11 +1,11 @@
 //! Stores a batch of values, each at its owner. Their key hashes come from their keys, so they may be from any cluster.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use swimring_forwarder::Outcome;
-use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Formats, Instant, NodeId, State, codec};
 use swimring_proto::view::View;
 use swimring_ring::KeyHash;
@@ -26,8 +26,7 @@ use crate::commands::DATABASES;
 use crate::commands::expiry::TTL_MS_MAX;
 use crate::rdb::record::{SET, SORTED_SET, STREAM};
 use crate::rdb::{KeyParts, Reason, Record};
-use crate::wire::parcels;
-use crate::wire::unix_ms;
+use crate::wire::{parcels, unix_ms};
 
 pub mod pieces;
 
@@ -242,7 +241,7 @@ async fn send_missing(
     let view = node.view();
     let unix_ms = unix_ms(&node.calls().clock);
     // For each owner: one of its keys, and the numbers of its records.
-    let mut by_owner: OrderedMap<NodeId, (&[u8], Vec<usize>)> = OrderedMap::new();
+    let mut by_owner: BTreeMap<NodeId, (&[u8], Vec<usize>)> = BTreeMap::new();
     for (at, verdict) in verdicts.iter_mut().enumerate().filter(|(_, verdict)| verdict.is_none()) {
         let record = &records[at];
         let key = KeyParts::of(&record.key.0).ok_or_else(|| Failed::ForGood("a key is not valid".into()))?;

@@ -2,6 +2,7 @@
 //!
 //! The sender keeps the message as a *parcel*, and sends a slip instead. With that, the receiver fetches it in pieces.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,7 +10,6 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use swimring_forwarder::Outcome;
 use swimring_forwarder::wire::Scope;
-use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Instance, codec};
 use swimring_runtime::calls::{CallOptions, Calls};
 use swimring_runtime::lock::Lock;
@@ -40,7 +40,7 @@ pub(crate) struct Parcels(Arc<Lock<Shelf>>);
 
 #[derive(Default)]
 struct Shelf {
-    by_number: OrderedMap<u64, Bytes>,
+    by_number: BTreeMap<u64, Bytes>,
     last_number: u64,
 }
 

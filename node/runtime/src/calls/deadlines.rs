@@ -1,9 +1,9 @@
 //! One timer for the deadlines of all attempts, so that a call needs no timer of its own.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use swimring_membership::ordered::OrderedSet;
 use swimring_membership::{Instance, Instant};
 use swimring_proto::view::View;
 use tokio::sync::Notify;
@@ -22,7 +22,7 @@ pub(super) struct Deadlines {
     next_check: AtomicU64,
     moved_earlier: Notify,
     /// The processes whose links are checked then. In a large cluster, most links are idle.
-    watched: OrderedMutex<OrderedSet<Instance>, { rank::WATCHED }>,
+    watched: OrderedMutex<BTreeSet<Instance>, { rank::WATCHED }>,
 }
 
 impl Deadlines {
@@ -40,7 +40,7 @@ impl Deadlines {
     }
 
     /// The processes from which answers may be due.
-    pub(super) fn watched(&self) -> OrderedSet<Instance> {
+    pub(super) fn watched(&self) -> BTreeSet<Instance> {
         self.watched.lock().clone()
     }
 

@@ -2,6 +2,7 @@
 //!
 //! Calls are counted where they begin: in `local.rs`, `drive.rs` and `serving.rs`. Redis counts its commands, and a proxy its requests.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
@@ -9,7 +10,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use swimring_forwarder::Outcome;
 use swimring_forwarder::wire::Scope;
-use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Formats, Instant, Member, NodeId, codec};
 use swimring_proto::link::Payload;
 use swimring_proto::load::{LoadWindow, Proxied, ProxiedCounts, SampledKey, Stride};
@@ -37,7 +37,7 @@ pub(super) struct LoadMeter {
     served: AtomicU64,
     window: Lock<LoadWindow>,
     /// The requests that this node has sent to each member as a proxy, since the last tick.
-    proxied: Lock<OrderedMap<NodeId, Proxied>>,
+    proxied: Lock<BTreeMap<NodeId, Proxied>>,
 }
 
 /// A call that the stride has picked.

@@ -3,6 +3,7 @@
 //! A long stream is a QUIC stream that begins with a [`StreamHeader`]. The other end answers with one byte. It is no call: it has no
 //! deadline, and does not count against the limits on calls.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -12,7 +13,6 @@ use futures_util::future::BoxFuture;
 use quinn::{RecvStream, SendStream};
 use swimring_forwarder::wire::{Refusal, Scope, StreamHeader};
 use swimring_forwarder::{Ownership, Resolution, Unsent, Why};
-use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Backoff, Formats, Instance, NodeId};
 use swimring_proto::report::{ConnectionCounts, LONG_STREAMS};
 use swimring_proto::view::listed_id;
@@ -137,7 +137,7 @@ fn take_permits(of_node: &Arc<Semaphore>, of_link: Option<&Arc<Semaphore>>) -> O
 
 /// The long streams of a node.
 pub struct LongStreams {
-    services: OrderedMap<String, StreamService>,
+    services: BTreeMap<String, StreamService>,
     views: Published,
     permits: StreamPermits,
     /// Cancelled when the node begins to leave.
@@ -147,7 +147,7 @@ pub struct LongStreams {
 }
 
 impl LongStreams {
-    pub(crate) fn new(services: OrderedMap<String, StreamService>, views: Published) -> Self {
+    pub(crate) fn new(services: BTreeMap<String, StreamService>, views: Published) -> Self {
         Self {
             services,
             views,

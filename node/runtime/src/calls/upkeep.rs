@@ -1,11 +1,11 @@
 //! The periodic work of the data plane: it removes unused links and connections, times out dials, and updates metrics.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
 use swimring_forwarder::Repeat;
 use swimring_membership::Member;
-use swimring_membership::ordered::OrderedSet;
 use swimring_proto::hello::Class;
 use swimring_proto::link::UPKEEP_EVERY;
 use tokio::time::MissedTickBehavior;
@@ -22,7 +22,7 @@ pub(super) async fn run_upkeep(calls: Arc<Calls>) {
     upkeep.set_missed_tick_behavior(MissedTickBehavior::Delay);
     observe.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut reported = ReportedTotals::default();
-    let mut slow_members = OrderedSet::new();
+    let mut slow_members = BTreeSet::new();
     loop {
         let timeout = calls.connections.poll_timeout();
         tokio::select! {

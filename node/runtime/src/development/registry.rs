@@ -17,7 +17,6 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 use swimring_membership::Name;
-use swimring_membership::ordered::sort_by_key;
 
 use crate::credentials::token::Token;
 use crate::host::StartError;
@@ -200,7 +199,7 @@ impl Arrival {
 fn names_in(directory: &Path) -> Vec<Name> {
     let files = fs::read_dir(directory).into_iter().flatten().flatten();
     let mut names: Vec<Name> = files.filter_map(|file| Name::new(file.file_name().to_str()?).ok()).collect();
-    sort_by_key(&mut names, |name| (number_of(name.as_str()), name.clone()));
+    names.sort_by_key(|name| (number_of(name.as_str()), name.clone()));
     names
 }
 

@@ -1,9 +1,9 @@
 //! Follows the view, and closes the connections for calls to members that are down or have left.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use swimring_membership::ordered::OrderedSet;
 use swimring_membership::{Instance, Peer, State};
 
 use super::Host;
@@ -17,7 +17,7 @@ const LAST_RESPONSES_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) async fn follow_departures(host: Host) {
     let calls = host.calls();
     // The processes that have left, and whose timeout is running.
-    let mut leaving = OrderedSet::new();
+    let mut leaving = BTreeSet::new();
     let mut before = host.view();
     while let Some(view) = host.wait_for(|view| !std::ptr::eq(view, &*before)).await {
         calls.stop_awaiting_gone(&before, &view);

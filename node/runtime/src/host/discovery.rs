@@ -4,7 +4,6 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use swimring_membership::Phase;
-use swimring_membership::ordered::sort;
 use swimring_proto::affiliation::Past;
 use swimring_proto::eligibility::Reason;
 use swimring_proto::view::View;
@@ -79,7 +78,7 @@ pub(super) async fn discover(node: Host, mut seeds: Seeds, remembered: Vec<Socke
             if found.is_empty() && is_over {
                 found.clone_from(&remembered);
             }
-            sort(&mut found);
+            found.sort();
             found.dedup();
             // An empty list would make a node that has not joined yet begin a cluster of its own.
             if found != last && !found.is_empty() {

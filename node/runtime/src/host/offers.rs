@@ -1,9 +1,9 @@
 //! What a node lists in its record: its services, so that it gets only calls that it can run, and its work.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use swimring_membership::ordered::OrderedSet;
 use swimring_membership::{OfferId, Offers, SERVICES_MAX, WorkOffer};
 use swimring_proto::jobs;
 use swimring_proto::view::{View, listed_id};
@@ -68,7 +68,7 @@ impl HostSettings {
     fn listed_services(&self) -> Option<Vec<OfferId>> {
         let of_calls = self.services.keys().map(|name| &**name);
         let of_streams = self.stream_services.keys().map(String::as_str);
-        let services: OrderedSet<OfferId> = of_calls.chain(of_streams).filter_map(listed_id).collect();
+        let services: BTreeSet<OfferId> = of_calls.chain(of_streams).filter_map(listed_id).collect();
         if services.len() > SERVICES_MAX {
             log_event!(
                 self.log,

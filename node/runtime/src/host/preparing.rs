@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use swimring_membership::ordered::sort_by_key;
 use swimring_membership::{Backoff, Phase};
 use swimring_proto::bursts::{self, PendingChanges};
 use swimring_proto::eligibility::Reason;
@@ -53,7 +52,7 @@ async fn dial_all(calls: &Arc<Calls>, view: &View) {
     let mut others: Vec<_> =
         view.members().filter(|member| member.is_in_service() && member.record.id() != me).collect();
     // Each joiner begins after its own id, so that not all dial the same members first.
-    sort_by_key(&mut others, |member| member.record.id() < me);
+    others.sort_by_key(|member| member.record.id() < me);
     for members in others.chunks(DIALS_AT_ONCE) {
         calls.dial_ahead(members);
         while calls.connections().has_dials_queued() {

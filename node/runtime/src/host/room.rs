@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use swimring_membership::ordered::sort_by_key;
 use swimring_membership::{Member, Phase, State};
 use swimring_proto::capacity::{Admission, Applicant, Census, Seat, Seats};
 use swimring_proto::eligibility::Reason;
@@ -106,7 +105,7 @@ fn sample(view: &View, is_wanted: impl Fn(&Member) -> bool) -> Vec<&Member> {
     let me = view.me().node;
     let others = view.members().filter(|member| member.record.id() != me && member.is_healthy());
     let mut members = Vec::from_iter(others.filter(|member| is_wanted(member)));
-    sort_by_key(&mut members, |member| member.record.id() < me);
+    members.sort_by_key(|member| member.record.id() < me);
     members.truncate(ASKED_MAX);
     members
 }

@@ -1,5 +1,6 @@
 //! Turns a node's seeds into addresses: asks the application's function for seeds, and resolves host names.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::SocketAddr;
 use std::panic::AssertUnwindSafe;
@@ -9,7 +10,6 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use swimring_membership::Instant;
-use swimring_membership::ordered::{OrderedMap, OrderedSet};
 use swimring_proto::affiliation::Lookup;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -40,10 +40,10 @@ pub(super) struct Seeds {
     local: SocketAddr,
     fixed: Vec<String>,
     discover: Option<Discover>,
-    discovered: OrderedSet<String>,
-    addresses: OrderedMap<String, Vec<SocketAddr>>,
+    discovered: BTreeSet<String>,
+    addresses: BTreeMap<String, Vec<SocketAddr>>,
     /// The error of each lookup that has failed last time, to log it only once.
-    failures: OrderedMap<String, String>,
+    failures: BTreeMap<String, String>,
     has_logged_limit: bool,
     lookups: JoinSet<Answer>,
     /// Has the result of [`addresses`](Self::addresses).
@@ -69,9 +69,9 @@ impl Seeds {
             local,
             fixed,
             discover,
-            discovered: OrderedSet::new(),
-            addresses: OrderedMap::new(),
-            failures: OrderedMap::new(),
+            discovered: BTreeSet::new(),
+            addresses: BTreeMap::new(),
+            failures: BTreeMap::new(),
             has_logged_limit: false,
             lookups: JoinSet::new(),
             published: watch::Sender::default(),
@@ -198,7 +198,7 @@ impl Seeds {
     }
 
     fn replace_discovered(&mut self, mut seeds: Vec<String>) {
-        let mut seen = OrderedSet::new();
+        let mut seen = BTreeSet::new();
         seeds.retain(|seed| seen.insert(seed.clone()));
         if seeds.len() > DISCOVERED_MAX && !self.has_logged_limit {
             self.has_logged_limit = true;

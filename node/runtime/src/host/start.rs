@@ -1,5 +1,6 @@
 //! The settings of a node, and its assembly: the control plane, the data plane, and the tasks that follow both.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -7,7 +8,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use swimring_forwarder::{Admission, Limits};
-use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Config, Formats, Name, NodeId, Preset, Profile, Rng, Settings, Start};
 use swimring_proto::affiliation::{self, ClusterId, Files};
 use swimring_proto::control::Control;
@@ -33,9 +33,7 @@ use crate::credentials::identity::{Identity, IdentityError};
 use crate::credentials::identity_source::{Credentials, IdentitySource, name_of_host};
 use crate::development::{self, ANY_PORT, Addresses, Registry};
 use crate::gossip::{self, GossipStart};
-use crate::log_event;
 use crate::majority::MajorityState;
-use crate::member_state;
 use crate::os::system::{Clock, OperatingSystem, Socket, System};
 use crate::preparation::{Directories, Owner};
 use crate::service::{Entry, Services};
@@ -49,6 +47,7 @@ use crate::transport::endpoint::{Port, TransportKeys};
 use crate::transport::relay::Relay;
 use crate::transport::tls::{IdleTimeouts, Tls};
 use crate::typed::format::Readers;
+use crate::{log_event, member_state};
 
 /// What `swimring::Builder` collects. Its methods document the fields.
 #[non_exhaustive]
@@ -78,8 +77,8 @@ pub struct HostSettings {
     pub placement: Placement,
     pub hashing: Hashing,
     pub limits: Limits,
-    pub services: OrderedMap<Arc<str>, Entry>,
-    pub stream_services: OrderedMap<String, StreamService>,
+    pub services: BTreeMap<Arc<str>, Entry>,
+    pub stream_services: BTreeMap<String, StreamService>,
     pub system: Arc<dyn System>,
     pub journal: Journal,
     /// Writes to `journal`, unless the application fills that.
@@ -149,8 +148,8 @@ impl HostSettings {
             placement: Placement::default(),
             hashing: Hashing::default(),
             limits: Limits::default(),
-            services: OrderedMap::new(),
-            stream_services: OrderedMap::new(),
+            services: BTreeMap::new(),
+            stream_services: BTreeMap::new(),
             system: Arc::new(OperatingSystem),
             log: EventLog::writing_to(journal.clone()),
             journal,

@@ -1,11 +1,10 @@
 //! Asks the other members for their reports. `swimring_proto::survey` decides which member gets which question.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
 use swimring_membership::NodeId;
-use swimring_membership::ordered::{OrderedMap, sort_by, sort_by_key};
 use swimring_proto::losses::Lost;
 use swimring_proto::member_report::{EntryParts, MemberReport};
 use swimring_proto::rebalancing::Rebalancing;
@@ -128,9 +127,9 @@ impl Host {
             let by = loss.by.iter().map(ToString::to_string).collect();
             (ago_s < DEATH_REPORTED_FOR_S).then(|| Death { name: loss.name.to_string(), ago_s, by })
         });
-        let latest: OrderedMap<String, Death> = lost.map(|death| (death.name.clone(), death)).collect();
+        let latest: BTreeMap<String, Death> = lost.map(|death| (death.name.clone(), death)).collect();
         let mut deaths: Vec<Death> = latest.into_values().collect();
-        sort_by_key(&mut deaths, |death| death.ago_s);
+        deaths.sort_by_key(|death| death.ago_s);
         deaths
     }
 
@@ -164,7 +163,7 @@ impl Host {
             let name = view.member(id).map(|member| member.record.profile().name.to_string());
             reports.extend(name.zip(report.basics.and_then(|basics| basics.key)));
         }
-        sort_by(&mut reports, |one, other| one.0.cmp(&other.0));
+        reports.sort_by(|one, other| one.0.cmp(&other.0));
         reports
     }
 }

@@ -4,7 +4,6 @@
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 
-use swimring_membership::ordered::sort;
 use swimring_membership::{Name, Profile};
 use swimring_proto::link::LinkLimits;
 
@@ -67,7 +66,7 @@ impl HostSettings {
 
     pub(super) fn profile(&self, name: Name, gossip: SocketAddr, calls: SocketAddr) -> Profile {
         let mut tags = self.tags.clone();
-        sort(&mut tags);
+        tags.sort();
         Profile { name, gossip, calls, zone: self.zone.clone(), weight: self.weight, tags }
     }
 

@@ -1,11 +1,11 @@
 //! One watch of the members' state: a subscription at each present member, and the mirror that they fill.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Backoff, Formats, Instance, Member, codec};
 use swimring_proto::member_state::{Batch, KEY_BYTES_MAX, Mirror, MirroredChange, NAME_BYTES_MAX, Subscription};
 use swimring_proto::view::View;
@@ -122,7 +122,7 @@ fn spawn_guarded(host: &Host, task: impl Future<Output = ()> + Send + 'static) -
 
 async fn follow_members(shared: Arc<Shared>, is_author: Box<dyn Fn(&Member) -> bool + Send + Sync>) {
     let host = &shared.host;
-    let mut subscriptions: OrderedMap<Instance, DropGuard> = OrderedMap::new();
+    let mut subscriptions: BTreeMap<Instance, DropGuard> = BTreeMap::new();
     let mut removals = host.removals();
     let mut next = host.wait_for(View::knows_members).await;
     if let Some(view) = &next {

@@ -1,10 +1,9 @@
 //! The file of `--seed-file`: seeds separated by line breaks, commas or spaces, and comments after `#`.
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
-
-use swimring_membership::ordered::OrderedSet;
 
 use super::meaning::is_placeholder;
 use super::parsers::seeds_in;
@@ -34,7 +33,7 @@ pub(super) struct SeedFile {
 #[derive(PartialEq, Debug, Default)]
 struct Parsed {
     seeds: Vec<String>,
-    bad_lines: OrderedSet<usize>,
+    bad_lines: BTreeSet<usize>,
 }
 
 impl SeedFile {

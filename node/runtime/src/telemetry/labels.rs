@@ -1,6 +1,6 @@
 //! Bounds the number of series of a metric whose label comes from clients or applications.
 
-use swimring_membership::ordered::OrderedSet;
+use std::collections::BTreeSet;
 
 use crate::lock::Lock;
 
@@ -9,12 +9,12 @@ pub(super) const LABEL_VALUES_MAX: usize = 100;
 
 /// The values that one label has had so far.
 #[derive(Debug, Default)]
-pub struct LabelValues(Lock<OrderedSet<String>>);
+pub struct LabelValues(Lock<BTreeSet<String>>);
 
 impl LabelValues {
     /// An empty set, for a `static`.
     pub const fn new() -> Self {
-        Self(Lock::new(OrderedSet::new()))
+        Self(Lock::new(BTreeSet::new()))
     }
 
     /// Returns `name` if it is well-formed and among the first hundred, and otherwise `other`.

@@ -4,13 +4,13 @@
 
 mod table;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{PoisonError, RwLock};
 use std::time::Duration;
 
 use metrics::{Histogram, counter, gauge, histogram};
 use swimring_forwarder::wire::Refusal as CallRefusal;
 use swimring_forwarder::{AdmissionStats, Outcome, Remembered, Running, Unsent, Why};
-use swimring_membership::ordered::{OrderedMap, OrderedSet};
 use swimring_membership::{Roster, State, Stats};
 use swimring_proto::hello::{Class, Refusal};
 use swimring_proto::member_report::{EffectReport, MemoryUse};
@@ -157,12 +157,12 @@ struct LabelledHistogram {
     name: &'static str,
     label: &'static str,
     values: LabelValues,
-    known: RwLock<OrderedMap<String, Histogram>>,
+    known: RwLock<BTreeMap<String, Histogram>>,
 }
 
 impl LabelledHistogram {
     const fn new(name: &'static str, label: &'static str) -> Self {
-        Self { name, label, values: LabelValues::new(), known: RwLock::new(OrderedMap::new()) }
+        Self { name, label, values: LabelValues::new(), known: RwLock::new(BTreeMap::new()) }
     }
 
     fn record(&self, value: &str, took: Duration) {
@@ -254,7 +254,7 @@ const fn why_name(why: Why) -> &'static str {
 
 /// The totals at the last update. Only the growth is added to a counter, so that several nodes in one process add up.
 #[derive(Debug, Default)]
-pub(crate) struct ReportedTotals(OrderedMap<&'static str, u64>);
+pub(crate) struct ReportedTotals(BTreeMap<&'static str, u64>);
 
 impl ReportedTotals {
     /// Returns how much a total has grown since the last update.
@@ -385,7 +385,7 @@ pub fn observe_dropped_tombstones(total: u64) {
 }
 
 /// `shown`: the members that have a series.
-pub(crate) fn observe_waits(shown: &mut OrderedSet<String>, waits: &[PeerWait]) {
+pub(crate) fn observe_waits(shown: &mut BTreeSet<String>, waits: &[PeerWait]) {
     for wait in waits {
         if shown.len() < LABEL_VALUES_MAX {
             shown.insert(wait.member.clone());

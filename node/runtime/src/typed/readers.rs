@@ -3,9 +3,9 @@
 //! A sender can only encode its message. With these, it finds out whether the same program could read it again.
 
 use std::any::type_name;
+use std::collections::BTreeMap;
 
 use serde::de::DeserializeOwned;
-use swimring_membership::ordered::OrderedMap;
 
 use super::format::decode_named;
 use super::losses::Loss;
@@ -15,7 +15,7 @@ type Reader = fn(&[u8]) -> Result<Option<Loss>, String>;
 
 /// By the name of the type. Any other type counts as readable.
 #[derive(Clone, Default)]
-pub struct Readers(OrderedMap<&'static str, Reader>);
+pub struct Readers(BTreeMap<&'static str, Reader>);
 
 impl Readers {
     /// Notes that the node has a handler for `T`.

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use swimring::proto::report::FrontReport;
 use swimring::server::overview::MemberStatus;
-use swimring_membership::ordered::sort_by_key;
 
 use super::{MEMBERS_MAX, plain};
 
@@ -57,7 +56,7 @@ pub(super) fn table(mut proxies: Vec<Proxy<'_>>, rates: &Rates) -> Vec<String> {
     }
     let left_out = proxies.len().saturating_sub(MEMBERS_MAX);
     if left_out > 0 {
-        sort_by_key(&mut proxies, |Proxy { front, .. }| {
+        proxies.sort_by_key(|Proxy { front, .. }| {
             let is_healthy = front.app.as_deref().is_none_or(|app| app == "well");
             (is_healthy, Reverse(front.not_executed.saturating_add(front.unknown)), Reverse(front.answered))
         });

@@ -1,7 +1,6 @@
 //! The table of `top --keys`.
 
 use swimring::proto::diagnosis::names;
-use swimring_membership::ordered::sort_by_key;
 use swimring_proto::member_report::MemberReport;
 
 use super::plain;
@@ -29,7 +28,7 @@ pub(super) fn table<'a>(reports: impl IntoIterator<Item = (&'a String, &'a Membe
             None => unknown.push(owner),
         }
     }
-    sort_by_key(&mut keys, |(_, _, hot)| std::cmp::Reverse(hot.calls));
+    keys.sort_by_key(|(_, _, hot)| std::cmp::Reverse(hot.calls));
     let mut rows = Vec::new();
     for (owner, load, hot) in keys {
         let share = load.share_of(hot);

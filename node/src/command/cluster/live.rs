@@ -1,6 +1,5 @@
 //! The table of tasks for keys in `status` and `top`. A cluster without any gets no table.
 
-use swimring_membership::ordered::sort;
 use swimring_proto::member_report::MemberReport;
 
 use super::table::Column::{self, Left, Right};
@@ -37,6 +36,6 @@ pub(super) fn table<'a>(reports: impl IntoIterator<Item = (&'a String, &'a Membe
     if rows.is_empty() {
         return Vec::new();
     }
-    sort(&mut rows);
+    rows.sort();
     [String::new()].into_iter().chain(lines(COLUMNS, &rows)).collect()
 }

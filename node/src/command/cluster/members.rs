@@ -6,12 +6,10 @@ use std::time::Duration;
 
 use swimring::proto::diagnosis::{Problem, duration};
 use swimring::server::overview::MemberStatus;
-use swimring_membership::ordered::sort_by_key;
 use swimring_runtime::options::numbers::readable;
 
-use super::MEMBERS_MAX;
-use super::table;
 use super::table::Column::{self, Left, Right};
+use super::{MEMBERS_MAX, table};
 
 /// Most rows of members that are gone. After churn, they would crowd out the present ones.
 const GONE_MAX: usize = 5;
@@ -75,7 +73,7 @@ pub(super) fn table(members: &[MemberStatus], problems: &[Problem], earlier: Opt
         rows.push(Row { member, counts });
     }
     if rows.len() > MEMBERS_MAX {
-        sort_by_key(&mut rows, Row::rank);
+        rows.sort_by_key(Row::rank);
     }
     let has_rates = earlier.is_some();
     let mut rows: Vec<_> = rows.iter().map(|row| row.cells(has_rates)).collect();

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use swimring::status::shard_ranges;
-use swimring_membership::ordered::sort_by_key;
 use swimring_proto::member_report::{MemberReport, TakeoverReport, WorkReport};
 
 use super::MEMBERS_MAX;
@@ -39,7 +38,7 @@ pub(super) fn table<'a>(reports: impl IntoIterator<Item = (&'a String, &'a Membe
         parts.extend(of_work);
     }
     if parts.len() > MEMBERS_MAX {
-        sort_by_key(&mut parts, |part| !is_unsettled(part.work));
+        parts.sort_by_key(|part| !is_unsettled(part.work));
     }
     let rows: Vec<_> = parts.iter().map(row).collect();
     [String::new()].into_iter().chain(lines(COLUMNS, &rows)).collect()

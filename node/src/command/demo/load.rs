@@ -3,6 +3,7 @@
 //! Each key belongs to one worker, which makes one call at a time. So the worker knows the last acknowledged put, the
 //! puts that may still take effect, and whether the owner has changed since.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -15,7 +16,6 @@ use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
 use swimring::membership::Rng;
-use swimring_membership::ordered::OrderedMap;
 use swimring_runtime::lock::Lock;
 use tokio::task::JoinHandle;
 
@@ -73,7 +73,7 @@ pub(super) struct Tally {
     /// The latency of every answered call, in microseconds.
     pub(super) latency_us: Vec<u32>,
     /// The errors of failed calls and descriptions of wrong values, with their number.
-    pub(super) errors: OrderedMap<String, u64>,
+    pub(super) errors: BTreeMap<String, u64>,
 }
 
 #[derive(Copy, Clone, Default)]
@@ -182,7 +182,7 @@ struct KeyHistory {
     /// The value of the last acknowledged put, and the owner that acknowledged it.
     acknowledged: Option<(u64, OwnerEpoch)>,
     /// The last put that each node has acknowledged.
-    by_node: OrderedMap<String, u64>,
+    by_node: BTreeMap<String, u64>,
     /// Later puts with an unknown outcome.
     possible: Vec<u64>,
     /// The number of puts so far.
@@ -207,7 +207,7 @@ impl KeyHistory {
 async fn worker(load: Arc<Load>, number: u64, workers: u64, rate: u64, span: Duration) {
     let client = client();
     let mut draws = super::draws();
-    let mut known: OrderedMap<usize, KeyHistory> = OrderedMap::new();
+    let mut known: BTreeMap<usize, KeyHistory> = BTreeMap::new();
     let mut value = number << 40;
     let begun = Instant::now();
     let gap = Duration::from_secs_f64(workers as f64 / rate as f64);

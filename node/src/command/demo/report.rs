@@ -1,10 +1,10 @@
 //! The output of a demo: progress lines, and a table or a JSON object at the end.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use serde::Serialize;
-use swimring_membership::ordered::OrderedMap;
 
 use super::load::{CallCounts, Load, Tally};
 use crate::command::screen::Screen;
@@ -83,7 +83,7 @@ pub(super) struct Report {
     vanished: Vanished,
     values: Kept,
     /// The errors of failed calls and descriptions of wrong values, with their number.
-    said: OrderedMap<String, u64>,
+    said: BTreeMap<String, u64>,
 }
 
 impl Report {
@@ -186,7 +186,7 @@ fn noticed_by_all(node: &str, noticed_ms: &[Option<u64>]) -> String {
 }
 
 /// Ends a report with what went wrong, and with the errors that callers saw.
-pub(super) fn print_verdict(problems: &[String], errors: &OrderedMap<String, u64>) {
+pub(super) fn print_verdict(problems: &[String], errors: &BTreeMap<String, u64>) {
     if problems.is_empty() {
         outln!("Everything held.");
     }

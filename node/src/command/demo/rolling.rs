@@ -3,12 +3,12 @@
 //! Most callers use only processes that stay. Some keep using the process that leaves until it turns them away.
 //! Stored values may be lost with a process, but no call may fail.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use serde::Serialize;
-use swimring_membership::ordered::OrderedMap;
 
 use super::DemoArgs;
 use super::children::Cluster;
@@ -87,7 +87,7 @@ pub(super) struct Report {
     /// key.
     replaced_elsewhere: u64,
     /// The errors of failed calls and descriptions of wrong values, with their number.
-    said: OrderedMap<String, u64>,
+    said: BTreeMap<String, u64>,
     /// How much higher the p99 of the worst round is than that of the quiet period.
     added_p99_us: u32,
 }

@@ -1,6 +1,7 @@
 //! Tells what the cluster makes of the user's actions: the states of its members, their shares of the keys, and the
 //! verdict of `swimring status`.
 
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::time::Duration;
 
@@ -8,7 +9,6 @@ use serde::de::DeserializeOwned;
 use swimring::server::admin::{MemberLine, Members};
 use swimring::server::overview::Status;
 use swimring::status::Severity;
-use swimring_membership::ordered::{OrderedMap, sort_by_key};
 use tokio::sync::watch;
 
 use crate::command::child_node::AdminClient;
@@ -40,7 +40,7 @@ struct Witness {
 impl Witness {
     async fn ask<T: DeserializeOwned>(&mut self, path: &str, patience: Duration) -> Option<T> {
         let mut endpoints = self.endpoints.borrow().clone();
-        sort_by_key(&mut endpoints, |endpoint| self.asked.as_ref() != Some(endpoint));
+        endpoints.sort_by_key(|endpoint| self.asked.as_ref() != Some(endpoint));
         for endpoint in endpoints {
             if let Ok(Ok(answer)) = tokio::time::timeout(patience, endpoint.get(path)).await {
                 self.asked = Some(endpoint);
@@ -52,7 +52,7 @@ impl Witness {
 }
 
 async fn follow_members(mut witness: Witness, screen: &Screen) -> Infallible {
-    let mut conditions = OrderedMap::new();
+    let mut conditions = BTreeMap::new();
     let mut last_shares = String::new();
     loop {
         if let Some(Members { own, members, .. }) = witness.ask("/members", MEMBERS_PATIENCE).await {

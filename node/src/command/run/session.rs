@@ -1,12 +1,13 @@
 //! One event stream of the node, and the processes that it has started. None of them outlives the stream.
 
+use std::collections::BTreeMap;
+
 use http_body_util::BodyExt;
 use hyper::body::{Bytes, Incoming};
 use hyper::{Method, Request, StatusCode};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use swimring::server::admin::AdminAddress;
 use swimring::server::work::{Event, PROGRAM, Run};
-use swimring_membership::ordered::OrderedMap;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::Duration;
@@ -39,7 +40,7 @@ pub(super) struct Session<'a> {
     token: Option<String>,
     events: Events,
     /// By the number of their run.
-    orders: OrderedMap<u64, Orders>,
+    orders: BTreeMap<u64, Orders>,
     processes: JoinSet<Ended>,
     is_withdrawing: bool,
 }
@@ -68,7 +69,7 @@ impl<'a> Session<'a> {
             supervisor,
             token,
             events: Events { body, unread: Vec::new() },
-            orders: OrderedMap::new(),
+            orders: BTreeMap::new(),
             processes: JoinSet::new(),
             address: address.clone(),
             is_withdrawing: false,

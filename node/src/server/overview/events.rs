@@ -6,7 +6,6 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::{Query, State};
 use serde::{Deserialize, Serialize};
-use swimring_membership::ordered::sort_by_key;
 use swimring_proto::report::Entry;
 use swimring_runtime::host::{LoggedEntry, timestamp};
 use swimring_runtime::telemetry::journal::unix_ms;
@@ -68,7 +67,7 @@ pub(super) async fn serve(
     let _turn = overviews.turn.lock().await;
     // Fetches earlier entries too, to recognise new ones that only repeat them.
     let mut entries = overviews.node.host.entries(after.saturating_sub(NOTICED_WITHIN_MS)).await;
-    sort_by_key(&mut entries, |logged| logged.entry.at_ms);
+    entries.sort_by_key(|logged| logged.entry.at_ms);
     let next = entries.last().map_or(after, |logged| logged.entry.at_ms.max(after));
     for LoggedEntry { entry, .. } in entries.iter_mut().filter(|logged| logged.entry.event == "join_succeeded") {
         entry.event = "joined".into();

@@ -10,7 +10,6 @@ use axum::extract::{RawQuery, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use serde::{Deserialize, Serialize};
-use swimring_membership::ordered::sort_by;
 use swimring_membership::{Name, NodeId};
 use swimring_proto::capacity::{Census, Seat, Seats};
 use swimring_proto::view::View;
@@ -108,7 +107,7 @@ fn plan(view: &View, cluster: &Name, seats: &Seats) -> Plan {
         after: shares_after.get(&id).copied().unwrap_or_default(),
     });
     let mut owners: Vec<PlannedShare> = shares.collect();
-    sort_by(&mut owners, |one, other| one.name.cmp(&other.name));
+    owners.sort_by(|one, other| one.name.cmp(&other.name));
     Plan { moved: moved as f64 / f64::from(before.arcs()), owners }
 }
 

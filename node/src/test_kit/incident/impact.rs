@@ -1,11 +1,10 @@
 //! What a run has cost its callers: who was not served, for how long, and what is lost.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Display, Formatter};
 use std::time::Duration;
 
 use serde::Serialize;
-use swimring_membership::ordered::{OrderedMap, sort_by_key};
 use swimring_proto::wording::names;
 
 use super::history::{History, NEVER, Nodes, Operation, Period, Run, Task};
@@ -156,10 +155,10 @@ impl Cost {
 /// The time in which these callers together, or those of one node, had an outage.
 fn unavailable(operations: &[&Operation]) -> Duration {
     let mut by_node = operations.to_vec();
-    sort_by_key(&mut by_node, |operation| operation.node);
+    by_node.sort_by_key(|operation| operation.node);
     let groups = by_node.chunk_by(|one, next| one.node == next.node).chain([operations]);
     let mut outages = Vec::from_iter(groups.flat_map(outages));
-    sort_by_key(&mut outages, |outage| outage.start);
+    outages.sort_by_key(|outage| outage.start);
     let mut counted_until = Duration::ZERO;
     let mut total = Duration::ZERO;
     for outage in outages {
@@ -225,8 +224,8 @@ fn describe(history: &History, callers: &Nodes) -> String {
     }
 }
 
-pub fn runs_by_task(history: &History) -> OrderedMap<&Task, Vec<&Run>> {
-    let mut by_task = OrderedMap::<_, Vec<_>>::new();
+pub fn runs_by_task(history: &History) -> BTreeMap<&Task, Vec<&Run>> {
+    let mut by_task = BTreeMap::<_, Vec<_>>::new();
     for run in &history.runs {
         by_task.entry(&run.task).or_default().push(run);
     }
@@ -241,15 +240,15 @@ fn active_parts(history: &History, run: &Run) -> impl Iterator<Item = Period> {
     parts.filter(|part| part.start + 2 * QUIET_STEP < part.end)
 }
 
-fn by_work(history: &History, runs: &OrderedMap<&Task, Vec<&Run>>) -> Vec<WorkImpact> {
-    let mut by_name = OrderedMap::new();
+fn by_work(history: &History, runs: &BTreeMap<&Task, Vec<&Run>>) -> Vec<WorkImpact> {
+    let mut by_name = BTreeMap::new();
     for (task, runs) in runs {
         let Task::Shard { work, .. } = task else { continue };
         let mut covered_until = Duration::ZERO;
         let mut idle = Duration::ZERO;
         let mut is_doubled = false;
         let mut parts = Vec::from_iter(runs.iter().flat_map(|run| active_parts(history, run)));
-        sort_by_key(&mut parts, |part| part.start);
+        parts.sort_by_key(|part| part.start);
         for part in parts {
             idle = idle.max(part.start.saturating_sub(covered_until));
             is_doubled |= part.start < covered_until;

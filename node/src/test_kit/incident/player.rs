@@ -1,11 +1,11 @@
 //! Carries out the steps of a script on the nodes of a [`Sim`], each at its time.
 
+use std::collections::BTreeMap;
 use std::sync::MutexGuard;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use swimring_membership::Rng;
-use swimring_membership::ordered::OrderedMap;
 use swimring_runtime::lock::Lock;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -42,7 +42,7 @@ pub(in crate::test_kit) struct StageState {
     /// Set by the last `load` step, with the nodes at which clients write.
     load: Option<(Load, Nodes)>,
     /// The index in the history of each ring, by its digest.
-    rings: OrderedMap<u128, usize>,
+    rings: BTreeMap<u128, usize>,
     /// The nodes whose stores were nearly full since the last snapshot.
     full_stores: Nodes,
     /// While a script with sizes plays.
@@ -57,7 +57,7 @@ struct Player<'a> {
     began: Instant,
     /// The faults that `heal` ends, after the indexes of their steps in the history.
     until_healed: Lock<Vec<(usize, Lasting)>>,
-    backups: Lock<OrderedMap<usize, Files>>,
+    backups: Lock<BTreeMap<usize, Files>>,
     starting: Lock<Nodes>,
 }
 

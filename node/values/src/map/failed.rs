@@ -6,7 +6,6 @@ use serde::{Deserialize, Serialize};
 use swimring_forwarder::wire::Scope;
 use swimring_membership::Formats;
 use swimring_membership::codec::{self, Slice};
-use swimring_membership::ordered::sort_by;
 use swimring_runtime::calls::CallOptions;
 use swimring_runtime::host::CALL_TIMEOUT;
 use swimring_runtime::service::{Entry, Request, ServiceError, handler};
@@ -95,9 +94,7 @@ impl Values {
         };
         let mut effects = try_join_all(owners.filter(has_effects).map(ask)).await?.concat();
         // Retrying them in this order keeps the order of each sender's messages.
-        sort_by(&mut effects, |one, other| {
-            (&one.map, &one.key, one.number).cmp(&(&other.map, &other.key, other.number))
-        });
+        effects.sort_by(|one, other| (&one.map, &one.key, one.number).cmp(&(&other.map, &other.key, other.number)));
         Ok(effects)
     }
 

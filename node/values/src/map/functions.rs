@@ -1,5 +1,6 @@
 //! The functions that an application registers for values, as functions of bytes.
 
+use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::panic::{AssertUnwindSafe, RefUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -9,7 +10,6 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use swimring_membership::ordered::OrderedMap;
 use swimring_runtime::typed::format::Readers;
 
 use super::Encoding::{self, Named, Positional};
@@ -84,15 +84,15 @@ type MergeFunction = Arc<dyn Fn(&[u8], &[u8]) -> Result<Vec<u8>, Failure> + Send
 /// The functions of one node.
 #[derive(Clone, Default)]
 pub struct Functions {
-    pub(super) methods: OrderedMap<&'static str, Function>,
-    pub(super) updates: OrderedMap<String, Function>,
+    pub(super) methods: BTreeMap<&'static str, Function>,
+    pub(super) updates: BTreeMap<String, Function>,
     /// By the name of the map.
-    pub(super) merges: OrderedMap<String, MergeFunction>,
-    pub(super) effects: OrderedMap<&'static str, EffectHandler>,
+    pub(super) merges: BTreeMap<String, MergeFunction>,
+    pub(super) effects: BTreeMap<&'static str, EffectHandler>,
     /// Of methods and effects.
     pub(super) arguments: Readers,
     /// The declared maps.
-    pub(super) policies: OrderedMap<&'static str, Policy>,
+    pub(super) policies: BTreeMap<&'static str, Policy>,
     pub(crate) registered_twice: Option<String>,
 }
 

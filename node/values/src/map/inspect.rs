@@ -11,7 +11,6 @@ use swimring_forwarder::Why;
 use swimring_forwarder::wire::Refusal;
 use swimring_membership::Instant;
 use swimring_membership::codec::Blob;
-use swimring_membership::ordered::sort_by_key;
 use swimring_ring::KeyHash;
 use swimring_runtime::calls::CallOptions;
 use swimring_runtime::calls::retries::is_transient;
@@ -119,7 +118,7 @@ fn look(replica: &Replica, now: Instant, keys: &StoredKeys) -> Inspection {
         expires_in_ms: expires_in.map(|left| left.as_millis() as u64),
     });
     let mut timers: Vec<InspectedTimer> = notes.timers.iter().map(|timer| InspectedTimer::of(timer, time)).collect();
-    sort_by_key(&mut timers, |timer| timer.due_in_ms);
+    timers.sort_by_key(|timer| timer.due_in_ms);
     let effects = outbox.effects.iter().map(|effect| InspectedEffect::of(effect, keys.key_hash)).collect();
     Inspection { value, timers: Some(timers), effects, may_be_missing }
 }

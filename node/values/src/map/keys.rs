@@ -2,6 +2,8 @@
 //!
 //! A page is a range of groups of the ring. All owners answer for it under the same ring, so a key that moves is on exactly one page.
 
+use std::collections::BTreeSet;
+
 use futures_util::future::join_all;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -9,7 +11,6 @@ use swimring_forwarder::Why;
 use swimring_forwarder::wire::{Refusal, Scope};
 use swimring_membership::Instant;
 use swimring_membership::codec::{self, Blob, Slice};
-use swimring_membership::ordered::OrderedSet;
 use swimring_runtime::calls::CallOptions;
 use swimring_runtime::calls::retries::is_transient;
 use swimring_runtime::service::{Entry, Request, ServiceError, handler};
@@ -131,7 +132,7 @@ async fn list(store: &Store, question: &Question<'_>) -> Option<Listing> {
     Some(listing)
 }
 
-fn keys_in<'a>(replica: &'a Replica, now: Instant, map: &str, group: u16) -> OrderedSet<&'a [u8]> {
+fn keys_in<'a>(replica: &'a Replica, now: Instant, map: &str, group: u16) -> BTreeSet<&'a [u8]> {
     let served =
         replica.entries().group(group.into()).iter().filter(|entry| replica.access(entry.key_hash()) == Access::Served);
     let keys = served.filter_map(|entry| {

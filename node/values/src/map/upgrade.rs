@@ -1,8 +1,8 @@
 //! Which members keep this node from writing entities, because their release would not see them.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Formats, Instant, Name, State};
 use swimring_proto::view::View;
 
@@ -11,7 +11,7 @@ const EXPECTED_FOR: Duration = Duration::from_secs(3_600);
 
 /// The members of 0.1.1 or earlier that have not left, and when each was last listed.
 #[derive(Default)]
-pub(super) struct EarlierMembers(OrderedMap<Name, Instant>);
+pub(super) struct EarlierMembers(BTreeMap<Name, Instant>);
 
 impl EarlierMembers {
     /// Follows a view. Returns a member of 0.1.1 or earlier that is listed, or may come back.

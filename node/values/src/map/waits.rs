@@ -1,6 +1,7 @@
 //! Waits for a value: asks its owner, and again after each change. Equal waits of one node share a task.
 
 use std::borrow::Borrow;
+use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
@@ -11,8 +12,7 @@ use futures_util::stream::{BoxStream, Stream, StreamExt, unfold};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use swimring_forwarder::Why;
-use swimring_membership::codec::Slice;
-use swimring_membership::ordered::OrderedMap;
+use swimring_membership::codec::{Blob, Slice};
 use swimring_membership::{Instant, NodeId};
 use swimring_runtime::calls::CallOptions;
 use swimring_runtime::calls::retries::is_transient;
@@ -25,7 +25,6 @@ use super::watching::WatchedValue;
 use super::wire::{Action, Reply};
 use super::{Encoding, KeyFor, Map, MapError, Method, answer, found, reply};
 use crate::watches::{Streams, WATCHES_MAX};
-use swimring_membership::codec::Blob;
 
 /// Most different waits of one node.
 const WAITS_MAX: usize = WATCHES_MAX / 2;
@@ -39,7 +38,7 @@ type Ended = (u64, Result<Bytes, MapError>);
 
 /// The waits of one node.
 pub(crate) struct Waits {
-    running: Lock<OrderedMap<Question, broadcast::Sender<Ended>>>,
+    running: Lock<BTreeMap<Question, broadcast::Sender<Ended>>>,
     questions_so_far: AtomicU64,
     /// Chosen by the owner, so that a dead one delays few waits for others.
     questions: [Semaphore; 64],

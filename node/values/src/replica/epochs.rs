@@ -4,10 +4,10 @@
 //! owner *claims* an arc once the reports prove that it knows the latest position: it fetches that, and *stamps* the arc
 //! at its holders. From then on, these *confirm* what it answers.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Instance, Instant};
 use swimring_proto::epochs::{Epoch, Lists};
 
@@ -86,7 +86,7 @@ pub(super) struct Epochs<W> {
     pub(super) transfers: Transfers,
     waiters: Waiters<W>,
     /// Until when each owner may read under this store's last confirmation, by the id of its process.
-    leases: OrderedMap<u64, Instant>,
+    leases: BTreeMap<u64, Instant>,
     clocks: Clocks,
     /// The most copies that the settings or a map have asked for.
     pub(super) wanted_copies: u8,
@@ -121,7 +121,7 @@ impl<W> Epochs<W> {
             claims: Claims::default(),
             transfers: Transfers::default(),
             waiters: Waiters::default(),
-            leases: OrderedMap::new(),
+            leases: BTreeMap::new(),
             clocks: Clocks::default(),
             wanted_copies: 0,
             filling: Filling::default(),

@@ -1,9 +1,9 @@
 //! A start from saved values, and the batches for the files. These need all parts of the replica.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use swimring_membership::Instant;
-use swimring_membership::ordered::OrderedMap;
 
 use super::Replica;
 use super::mode::Mode;
@@ -86,7 +86,7 @@ impl<W> Replica<W> {
     }
 
     /// To be called once all files are taken. `saved` has those that are not foreign, by the names of their nodes.
-    pub(crate) fn continue_lineages(&mut self, saved: OrderedMap<String, Lineage>) {
+    pub(crate) fn continue_lineages(&mut self, saved: BTreeMap<String, Lineage>) {
         if let Mode::Epochs(epochs, _) = &mut self.mode {
             epochs.continue_lineages(&mut self.stored, saved);
         }

@@ -2,10 +2,10 @@
 //! a partition all follow from it. It knows no messages and no files.
 
 use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use swimring_membership::ordered::{OrderedMap, OrderedSet};
 use swimring_membership::{Instance, Instant, Name, NodeId};
 use swimring_proto::member_report::LostValues;
 use swimring_proto::report::DeathImpact;
@@ -30,7 +30,7 @@ mod trouble;
 #[derive(Debug)]
 pub(super) struct Outages {
     me: Instance,
-    contacts: OrderedMap<NodeId, Contact>,
+    contacts: BTreeMap<NodeId, Contact>,
     /// The lost processes that were ejected, and never cut off. They have acknowledged no write that waits for copies.
     merely_ejected: Vec<Instance>,
     trouble: Trouble,
@@ -71,14 +71,14 @@ pub(crate) struct Losses {
     pub(super) missing: Vec<Told>,
     /// The owners whose replicas the store has refused. It tells only its own files, in a note of its own.
     #[serde(skip)]
-    pub(super) refused: OrderedSet<NodeId>,
+    pub(super) refused: BTreeSet<NodeId>,
 }
 
 impl Outages {
     pub(super) fn new(me: Instance) -> Self {
         Self {
             me,
-            contacts: OrderedMap::new(),
+            contacts: BTreeMap::new(),
             merely_ejected: Vec::new(),
             trouble: Trouble::default(),
             gaps: Gaps::default(),
@@ -263,13 +263,13 @@ impl Outages {
     }
 
     /// An earlier process of this node has refused the replicas of these owners, which may have been lost since.
-    pub(super) fn continue_refusals(&mut self, owners: &OrderedSet<NodeId>) {
+    pub(super) fn continue_refusals(&mut self, owners: &BTreeSet<NodeId>) {
         self.gaps.continue_refusals(owners);
     }
 
     /// What to tell a store that starts.
     pub(super) fn told(&self, now: Instant) -> Losses {
-        Losses { outages: self.gaps.told(now), missing: self.missing.told(now), refused: OrderedSet::new() }
+        Losses { outages: self.gaps.told(now), missing: self.missing.told(now), refused: BTreeSet::new() }
     }
 
     /// What to tell the files.
@@ -319,7 +319,7 @@ impl Outages {
         self.recent_losses.report(now, copies)
     }
 
-    pub(super) fn poll_lost_values(&mut self, copies: u8) -> Option<OrderedSet<String>> {
+    pub(super) fn poll_lost_values(&mut self, copies: u8) -> Option<BTreeSet<String>> {
         self.recent_losses.poll_unlogged(copies)
     }
 

@@ -3,9 +3,9 @@
 //! The store adds each change to a `Log`, which the driver appends to a file. From time to time the store rewrites all
 //! entries, so that older files can go. At a start, [`reading`] replays the files, and `start` decides whether they are current.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Instant, Name, NodeId};
 
 use self::blocks::{Batch, Trailer};
@@ -56,7 +56,7 @@ pub(crate) struct Saving {
     clock_offset_ms: Option<u64>,
     unset_clock: Option<UnsetClock>,
     /// The members whose files a start of the whole cluster needs.
-    members: OrderedMap<NodeId, Name>,
+    members: BTreeMap<NodeId, Name>,
 }
 
 impl Saving {

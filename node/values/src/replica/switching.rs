@@ -1,9 +1,9 @@
 //! Turns epochs on and off as the voters decide, and tells the voters whether the store is ready for them.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use swimring_membership::ordered::OrderedSet;
 use swimring_membership::{Instant, NodeId};
 use swimring_proto::epochs::{Lists, Readiness, StoreStatus};
 
@@ -30,7 +30,7 @@ pub(super) struct Switch {
     /// The store has gone on without epochs after these, so it cannot return to them.
     ended_eras: Vec<u64>,
     /// It has voided its positions in these, because other voters have prevailed.
-    left_eras: OrderedSet<u64>,
+    left_eras: BTreeSet<u64>,
     last_request: u64,
 }
 

@@ -3,9 +3,9 @@
 //! A sender names entries by a [`Manifest`]. The receiver *pulls* those that it lacks, and *stages* them. Staged entries
 //! count for nothing until the mode takes them. Before a planned change, the future replicas *prefill* in the same way.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Instance, Instant};
 
 use self::disk::DiskWatch;
@@ -86,7 +86,7 @@ pub(super) struct Transfers {
     scans: Scans,
     /// `Some` once this node is about to stop.
     successors: Option<Successors>,
-    in_flight: OrderedMap<u64, (Instance, Asked)>,
+    in_flight: BTreeMap<u64, (Instance, Asked)>,
     last_id: u64,
     may_have_requests: bool,
     next_tick: Option<Instant>,

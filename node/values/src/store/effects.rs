@@ -1,10 +1,10 @@
 //! What a store reports of its effects.
 
+use std::collections::BTreeMap;
 use std::sync::MutexGuard;
 use std::time::Duration;
 
 use swimring_membership::Instant;
-use swimring_membership::ordered::OrderedMap;
 use swimring_proto::member_report::EffectReport;
 use swimring_runtime::lock::Lock;
 
@@ -15,7 +15,7 @@ const REPORTED_FOR: Duration = Duration::from_secs(600);
 
 /// By the name of the effect.
 #[derive(Debug, Default)]
-pub(super) struct RecentFailures(Lock<OrderedMap<String, Failures>>);
+pub(super) struct RecentFailures(Lock<BTreeMap<String, Failures>>);
 
 #[derive(Debug, Default)]
 struct Failures {
@@ -24,7 +24,7 @@ struct Failures {
 }
 
 impl RecentFailures {
-    fn at(&self, now: Instant) -> MutexGuard<'_, OrderedMap<String, Failures>> {
+    fn at(&self, now: Instant) -> MutexGuard<'_, BTreeMap<String, Failures>> {
         let mut by_name = self.0.lock();
         by_name.retain(|_, failures| now.since(failures.last) < REPORTED_FOR);
         by_name

@@ -1,11 +1,10 @@
 //! The files in which a store saves its values: which there are, which one is appended to, and when they go. Everything here waits for
 //! the disk.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::sync::Arc;
 
-use swimring_membership::ordered::OrderedSet;
 use swimring_runtime::os::system::{SaveDirectory, System};
 
 pub(super) use self::reading::Series;
@@ -111,7 +110,7 @@ impl Files {
 
     /// The names of the files that have vanished since the last call.
     pub(super) fn find_removed(&mut self) -> io::Result<Vec<String>> {
-        let listed = OrderedSet::from_iter(self.directory.list()?);
+        let listed = BTreeSet::from_iter(self.directory.list()?);
         let mut removed = Vec::new();
         for file in self.files.iter_mut().filter(|file| !file.is_removed && file.bytes > 0) {
             let name = file.name.to_string();

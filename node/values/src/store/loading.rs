@@ -2,6 +2,7 @@
 //!
 //! Until then the node takes no keys, so calls wait or go to other nodes.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
@@ -12,7 +13,6 @@ use futures_util::future::join_all;
 use swimring_forwarder::wire::{Refusal, Scope};
 use swimring_forwarder::{Outcome, Why};
 use swimring_membership::NodeId;
-use swimring_membership::ordered::OrderedMap;
 use swimring_proto::epochs::FoundValues;
 use swimring_ring::KeyHasher;
 use swimring_runtime::calls::CallOptions;
@@ -329,7 +329,7 @@ impl Store {
             tracing::warn!(lacking, "the cluster continues without complete and current files of some nodes");
         }
         self.change(|replica| replica.continue_history(clock.now(), resumption));
-        let mut lineages = OrderedMap::new();
+        let mut lineages = BTreeMap::new();
         let mut has_overruled_files = false;
         let drops_patches = self.settings().saves_whole_values && series.iter().any(|series| series.reader.has_patches);
         for mut series in series {

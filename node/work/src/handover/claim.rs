@@ -3,9 +3,9 @@
 //! The node asks every member that lists the work. It cannot know the last owner, because views differ, and because shards also
 //! move between members that stay.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use swimring_membership::ordered::{OrderedMap, OrderedSet};
 use swimring_membership::{Backoff, Instant, NodeId};
 
 /// The pause before a member is asked again. It doubles, because most tasks stop at once, and some take seconds.
@@ -17,22 +17,22 @@ pub(super) struct Claim {
     /// The fence under which the shards start. No two claims of a process have the same.
     pub(super) fence: u64,
     /// The shards that have not started.
-    pub(super) shards: OrderedSet<u32>,
+    pub(super) shards: BTreeSet<u32>,
     /// The members that may still run some of them.
-    holdouts: OrderedMap<NodeId, Holdout>,
+    holdouts: BTreeMap<NodeId, Holdout>,
 }
 
 #[derive(Debug)]
 struct Holdout {
     /// The claimed shards that the member runs. `None`: it has not said so yet.
-    runs: Option<OrderedSet<u32>>,
+    runs: Option<BTreeSet<u32>>,
     /// `None` while a question is in flight.
     ask_at: Option<Instant>,
     pause: Duration,
 }
 
 impl Claim {
-    pub(super) fn new(now: Instant, fence: u64, shards: OrderedSet<u32>, peers: &[NodeId]) -> Self {
+    pub(super) fn new(now: Instant, fence: u64, shards: BTreeSet<u32>, peers: &[NodeId]) -> Self {
         let holdout = || Holdout { runs: None, ask_at: Some(now), pause: BACKOFF.pause(0) };
         Self { fence, shards, holdouts: peers.iter().map(|peer| (*peer, holdout())).collect() }
     }
@@ -54,7 +54,7 @@ impl Claim {
 
     /// The member runs no claimed shards but these.
     pub(super) fn on_stopping(&mut self, now: Instant, peer: NodeId, stopping: &[u32]) {
-        let runs: OrderedSet<u32> = stopping.iter().copied().filter(|shard| self.shards.contains(shard)).collect();
+        let runs: BTreeSet<u32> = stopping.iter().copied().filter(|shard| self.shards.contains(shard)).collect();
         if runs.is_empty() {
             self.holdouts.remove(&peer);
         } else if let Some(holdout) = self.holdouts.get_mut(&peer) {
@@ -71,10 +71,10 @@ impl Claim {
     }
 
     /// The claimed shards that no other member runs.
-    pub(super) fn free_shards(&self) -> OrderedSet<u32> {
-        let runs: Option<Vec<&OrderedSet<u32>>> = self.holdouts.values().map(|holdout| holdout.runs.as_ref()).collect();
-        let Some(runs) = runs else { return OrderedSet::new() };
-        let elsewhere: OrderedSet<u32> = runs.into_iter().flatten().copied().collect();
+    pub(super) fn free_shards(&self) -> BTreeSet<u32> {
+        let runs: Option<Vec<&BTreeSet<u32>>> = self.holdouts.values().map(|holdout| holdout.runs.as_ref()).collect();
+        let Some(runs) = runs else { return BTreeSet::new() };
+        let elsewhere: BTreeSet<u32> = runs.into_iter().flatten().copied().collect();
         &self.shards - &elsewhere
     }
 

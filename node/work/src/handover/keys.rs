@@ -3,13 +3,12 @@
 //! As with shards, a node starts a task only after all members with the same plan have said that they do not run it. But it asks key
 //! by key, so a slow one holds up no other. An invocation that is dropped has not run, and its sender routes it again.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
-use swimring_membership::ordered::OrderedSet;
 use swimring_membership::{Instant, NodeId, OfferId, StopStage};
 use swimring_proto::fences::Fences;
 use swimring_proto::member_report::LiveReport;
@@ -128,7 +127,7 @@ pub struct KeyTasks<L> {
     is_withdrawn: bool,
     table: Table<L>,
     /// The slots of the tasks whose keys belong to other members.
-    moved: OrderedSet<usize>,
+    moved: BTreeSet<usize>,
     fences: Fences,
     /// The fence of the tasks that start within one tick, and when that began.
     shared_fence: Option<(u64, Instant)>,
@@ -148,7 +147,7 @@ impl<L: Posted> KeyTasks<L> {
             takeover: Takeover::default(),
             is_withdrawn: false,
             table: Table::new(),
-            moved: OrderedSet::new(),
+            moved: BTreeSet::new(),
             fences: Fences::default(),
             shared_fence: None,
             actions: VecDeque::new(),

@@ -1,7 +1,8 @@
 //! Which shards of one kind of work belong to this node, by one view.
 
+use std::collections::BTreeSet;
+
 use serde::Serialize;
-use swimring_membership::ordered::OrderedSet;
 use swimring_membership::{Member, NodeId, OfferId, codec};
 use swimring_proto::view::View;
 use swimring_ring::{RingMember, shard_owners};
@@ -12,7 +13,7 @@ pub(super) struct Plan {
     pub(super) digest: u128,
     /// The lowest number of shards that a member offers. They differ during a deploy that changes it.
     pub(super) shards: u32,
-    pub(super) own: OrderedSet<u32>,
+    pub(super) own: BTreeSet<u32>,
     pub(super) has_other_taker: bool,
     /// The other members that list the work, including those that take no shards. Sorted.
     pub(super) peers: Vec<NodeId>,

@@ -3,9 +3,9 @@
 //! A node asks the members that it knows whether they still run the task. It waits for those that it cannot ask. `TAKEOVER.md` has
 //! the invariant, and for each wait the history that fails without it.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Instant, NodeId, State};
 use swimring_proto::leases::SPREADS_WITHIN;
 use swimring_proto::member_report::TakeoverReport;
@@ -75,7 +75,7 @@ pub(super) enum Witnesses {
 #[derive(Debug, Default)]
 pub(super) struct Takeover {
     /// The earliest end of each wait that is not over.
-    waits: OrderedMap<Wait, Instant>,
+    waits: BTreeMap<Wait, Instant>,
     /// The other members that may run such tasks. Sorted.
     peers: Vec<NodeId>,
     /// Whether one of them is down, and a verdict that clears it may be on its way.

@@ -1,9 +1,8 @@
 //! One node's part in one kind of work: what it offers, and which tasks it starts and stops.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use swimring_membership::ordered::{OrderedMap, OrderedSet};
 use swimring_membership::{Instant, NodeId, OfferId, Phase, WorkOffer};
 use swimring_proto::fences::Fences;
 use swimring_proto::member_report::WorkReport;
@@ -61,7 +60,7 @@ pub struct Worker {
     fences: Fences,
     /// The highest fence under earlier plans. Under one plan, members ask for different shards, so their fences need no order.
     fence_of_earlier_plans: u64,
-    tasks: OrderedMap<u32, Task>,
+    tasks: BTreeMap<u32, Task>,
     claim: Option<Claim>,
     /// Asks whether another member has run the singleton of this node while it counted as dead.
     audit: Option<Claim>,
@@ -86,7 +85,7 @@ impl Worker {
             takeover: Takeover::default(),
             fence_of_earlier_plans: 0,
             fences: Fences::default(),
-            tasks: OrderedMap::new(),
+            tasks: BTreeMap::new(),
             claim: None,
             audit: None,
             standing_back: StandingBack::default(),
@@ -211,9 +210,9 @@ impl Worker {
     }
 
     /// The shards that this node should run.
-    fn wanted(&self) -> OrderedSet<u32> {
+    fn wanted(&self) -> BTreeSet<u32> {
         let may_run = self.stage == Stage::Taking && self.takeover.term().is_some();
-        if may_run { self.plan.own.clone() } else { OrderedSet::new() }
+        if may_run { self.plan.own.clone() } else { BTreeSet::new() }
     }
 
     fn stop_unwanted(&mut self, now: Instant) {
@@ -407,7 +406,7 @@ impl Worker {
             return;
         }
         let wanted = self.wanted();
-        let active: OrderedSet<u32> =
+        let active: BTreeSet<u32> =
             self.tasks.iter().filter(|(_, task)| task.is_active()).map(|(shard, _)| *shard).collect();
         let claimed = self.claim.as_ref().map(|claim| claim.shards.clone()).unwrap_or_default();
         assert!(active.is_disjoint(&claimed), "a shard that runs is not claimed");

@@ -1,12 +1,12 @@
 //! The task that starts and aborts the tasks of keys, carries questions to other members, and reports failures.
 
+use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
 use swimring_forwarder::wire::Scope;
-use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Instant, NodeId, codec};
 use swimring_proto::member_report::TroubleKind;
 use swimring_ring::KeyHash;
@@ -32,8 +32,8 @@ pub(super) struct Driver {
     runner: KeyRunner,
     /// Dropping it aborts all tasks.
     spawned: JoinSet<Result<(), String>>,
-    ids: OrderedMap<task::Id, TaskId>,
-    tasks: OrderedMap<TaskId, Spawned>,
+    ids: BTreeMap<task::Id, TaskId>,
+    tasks: BTreeMap<TaskId, Spawned>,
     announced_fence: u64,
     report_at: Instant,
     log_at: Instant,
@@ -53,8 +53,8 @@ impl Driver {
             work,
             runner,
             spawned: JoinSet::new(),
-            ids: OrderedMap::new(),
-            tasks: OrderedMap::new(),
+            ids: BTreeMap::new(),
+            tasks: BTreeMap::new(),
             announced_fence: 0,
             report_at: Instant::ORIGIN,
             log_at: Instant::ORIGIN,

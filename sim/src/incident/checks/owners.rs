@@ -2,9 +2,8 @@
 //!
 //! A key may move away and back. So a node's request counts only between two of another node that has claimed the key all the while.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
-
-use swimring_membership::ordered::OrderedMap;
 
 use super::circumstances::Circumstances;
 use super::work::rule_of_sides;
@@ -18,7 +17,7 @@ pub(super) const HANDOVER_MAX: Duration = Duration::from_millis(500);
 const SNAPSHOT_LAG: Duration = Duration::from_millis(100);
 
 pub(super) fn check(run: &Circumstances<'_>, findings: &mut Findings) {
-    let mut by_key = OrderedMap::<_, Vec<Served>>::new();
+    let mut by_key = BTreeMap::<_, Vec<Served>>::new();
     for served in &run.history.served {
         by_key.entry((served.key, served.via)).or_default().push(*served);
     }

@@ -1,9 +1,9 @@
 //! M17: claims by other nodes raise a process's boot number only slowly, so that it cannot run out.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use swimring::proto::control::ControlEvent;
-use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Event, Instant};
 
 use super::{BOOT_LEAP_MAX, Facts, Findings, Oracle, Property};
@@ -28,7 +28,7 @@ struct BootHistory {
 
 #[derive(Default)]
 pub(super) struct Watch {
-    histories: OrderedMap<usize, BootHistory>,
+    histories: BTreeMap<usize, BootHistory>,
 }
 
 impl Oracle for Watch {

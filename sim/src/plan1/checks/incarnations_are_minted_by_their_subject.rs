@@ -1,7 +1,8 @@
 //! M3: no node believes an incarnation that the member itself has not minted.
 
+use std::collections::BTreeMap;
+
 use swimring::proto::control::ControlEvent;
-use swimring_membership::ordered::OrderedMap;
 use swimring_membership::wire::Header;
 use swimring_membership::{Event, Incarnation, NodeId};
 
@@ -10,7 +11,7 @@ use super::{BOOT_LEAP_MAX, Facts, Findings, Oracle, Property};
 #[derive(Default)]
 pub(super) struct Watch {
     /// The highest count that each node has minted in each boot.
-    minted: OrderedMap<(NodeId, u32), u32>,
+    minted: BTreeMap<(NodeId, u32), u32>,
     /// The incarnation that each machine had when it was last looked at, to skip the map if nothing has changed.
     last: Vec<Option<(NodeId, Incarnation)>>,
 }

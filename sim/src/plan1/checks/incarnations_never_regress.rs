@@ -1,23 +1,22 @@
 //! M1: a process never lowers its own incarnation, and joins with a higher boot number than any earlier process of its name.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use swimring::proto::control::ControlEvent;
-use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Event, Incarnation, Instant, NodeId};
 
-use crate::world::host::Host;
-
 use super::{BOOT_LEAP_MAX, Facts, Findings, Oracle, Property};
+use crate::world::host::Host;
 
 #[derive(Default)]
 pub(super) struct Watch {
     /// The running process of each machine, or its last one.
-    processes: OrderedMap<usize, Process>,
+    processes: BTreeMap<usize, Process>,
     /// The number of the last process of each machine that joined, and when it did.
-    joined: OrderedMap<usize, (u32, Instant)>,
+    joined: BTreeMap<usize, (u32, Instant)>,
     /// The highest incarnation of each node's earlier processes that the seeds could learn, and when they last could.
-    before: OrderedMap<NodeId, (Incarnation, Instant)>,
+    before: BTreeMap<NodeId, (Incarnation, Instant)>,
 }
 
 /// The incarnations of one process.

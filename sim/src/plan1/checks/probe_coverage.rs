@@ -1,11 +1,10 @@
 //! M15: every member is probed regularly, and by enough different nodes (the time-bounded completeness of SWIM, §4.3). Watched
 //! in the quiet phase, after the core has agreed.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use swimring_membership::Config;
-use swimring_membership::ordered::OrderedMap;
 use swimring_membership::wire::Message;
 
 use crate::checks::Property;
@@ -45,7 +44,7 @@ impl World {
         let by_all = passes + RECOVERY < SERVED && self.hosts.len() <= self.plan.world.mesh;
         let by_some = if core.len() < FEW || config.period(core.len()) * ROUNDS > SERVED { 1 } else { PROBED_BY };
         let least = if by_all { core.len() - 1 } else { by_some.min(core.len() - 1) };
-        let mut askers: OrderedMap<usize, usize> = core.iter().map(|host| (*host, 0)).collect();
+        let mut askers: BTreeMap<usize, usize> = core.iter().map(|host| (*host, 0)).collect();
         for (from, to) in &self.asked.0 {
             if askers.contains_key(from) {
                 askers.entry(*to).and_modify(|askers| *askers += 1);

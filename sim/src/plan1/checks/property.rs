@@ -1,9 +1,9 @@
 //! The properties that the simulator checks, each with a short name and one sentence.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use swimring_membership::ordered::OrderedMap;
 
 use crate::incident::verdicts::Promise;
 
@@ -184,7 +184,7 @@ impl Serialize for Counts {
 impl<'de> Deserialize<'de> for Counts {
     /// Ignores properties that no longer exist.
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let held = OrderedMap::<String, u64>::deserialize(deserializer)?;
+        let held = BTreeMap::<String, u64>::deserialize(deserializer)?;
         Ok(Self(std::array::from_fn(|index| held.get(Property::ALL[index].name()).copied().unwrap_or(0))))
     }
 }

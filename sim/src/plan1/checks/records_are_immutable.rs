@@ -1,7 +1,8 @@
 //! M9: all nodes hold the same record of a process at a given incarnation.
 
+use std::collections::BTreeMap;
+
 use swimring::proto::control::ControlEvent;
-use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Event, Incarnation, NodeId};
 
 use super::{Facts, Findings, Oracle, Property};
@@ -9,7 +10,7 @@ use super::{Facts, Findings, Oracle, Property};
 #[derive(Default)]
 pub(super) struct Watch {
     /// The hash of every record that a node has held, by its node, incarnation and process id.
-    hashes: OrderedMap<(NodeId, Incarnation, u64), u128>,
+    hashes: BTreeMap<(NodeId, Incarnation, u64), u128>,
 }
 
 impl Oracle for Watch {

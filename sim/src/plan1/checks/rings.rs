@@ -1,11 +1,10 @@
 //! Checks that every ring follows from the members of its view, and that all nodes agree on the owners of keys (R1 to R9, O3).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use swimring::proto::view::{View, ring_member};
 use swimring::ring::{ArcMove, Ring};
-use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{NodeId, Phase};
 
 use crate::checks::Property;
@@ -29,7 +28,7 @@ pub(crate) struct RingHistory {
     /// Digests of the rings by which calls were routed.
     used: BTreeSet<u128>,
     /// The digest of the owners for each view that was checked, by the view's digest.
-    of_views: OrderedMap<u128, u128>,
+    of_views: BTreeMap<u128, u128>,
     /// How many views were published.
     views: u64,
     /// Changes from one ring to another that were checked, by their digests.
@@ -41,7 +40,7 @@ pub(crate) struct RingHistory {
 /// Describes a member that has many more, or many fewer, arcs than its weight gives, if there is one.
 fn unfair_share(ring: &Ring) -> Option<String> {
     let all: u32 = ring.members().iter().map(|member| u32::from(member.weight)).sum();
-    let mut shares: OrderedMap<NodeId, u32> = OrderedMap::new();
+    let mut shares: BTreeMap<NodeId, u32> = BTreeMap::new();
     for arc in 0..ring.arcs() {
         *shares.entry(ring.owner_of_arc(swimring::ring::Arc(arc))?).or_default() += 1;
     }

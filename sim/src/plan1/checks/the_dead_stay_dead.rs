@@ -1,7 +1,8 @@
 //! M4: a member that was down or has left comes back only at a higher incarnation, even after it was reaped.
 
+use std::collections::BTreeMap;
+
 use swimring::proto::control::ControlEvent;
-use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Event, Incarnation, NodeId, State};
 
 use super::{Facts, Findings, Oracle, Property};
@@ -10,7 +11,7 @@ use crate::network::connections::Process;
 #[derive(Default)]
 pub(super) struct Watch {
     /// The last state and incarnation of members that are gone, by the observing process and the member.
-    gone: OrderedMap<(Process, NodeId), (State, Incarnation)>,
+    gone: BTreeMap<(Process, NodeId), (State, Incarnation)>,
 }
 
 impl Oracle for Watch {

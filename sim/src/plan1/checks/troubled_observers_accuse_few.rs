@@ -1,11 +1,10 @@
 //! L12: a node that is slow or was stalled suspects only a few healthy members, because it first takes their silence for its own
 //! fault (Lifeguard's local health). Members that other nodes suspected shortly before do not count.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use swimring::proto::control::ControlEvent;
-use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Event, Instant, NodeId, State};
 
 use super::{Facts, Findings, Oracle, Property};
@@ -24,11 +23,11 @@ const LOSS_MAX: u32 = 20_000;
 #[derive(Default)]
 pub(super) struct Watch {
     /// The members that each process has suspected lately, the oldest first.
-    accused: OrderedMap<Process, VecDeque<(Instant, NodeId)>>,
+    accused: BTreeMap<Process, VecDeque<(Instant, NodeId)>>,
     /// The host and the member of the last failed probe, if that was the event just before this one.
     silent: Option<(usize, NodeId)>,
     /// When each process last heard that other nodes suspect a member.
-    heard: OrderedMap<(Process, NodeId), Instant>,
+    heard: BTreeMap<(Process, NodeId), Instant>,
 }
 
 impl Oracle for Watch {

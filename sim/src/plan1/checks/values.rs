@@ -1,11 +1,11 @@
 //! Operations on random keys at whole nodes, and the ledger of what their callers were told.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use swimring::test_kit::driven::values::Key;
 use swimring::{Copies, MapError, Swimring};
 use swimring_membership::Instant;
-use swimring_membership::ordered::OrderedMap;
 
 use self::order::{SIMULTANEOUS, WriteOrder};
 use crate::checks::Property;
@@ -35,7 +35,7 @@ const SERVED: Duration = Duration::from_secs(20);
 #[derive(Debug, Default)]
 pub(crate) struct Values {
     keys: Vec<Known>,
-    in_flight: OrderedMap<u64, Operation>,
+    in_flight: BTreeMap<u64, Operation>,
     operations_so_far: u64,
     order: WriteOrder,
     /// When the copies were last counted.

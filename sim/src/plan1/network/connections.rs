@@ -1,11 +1,10 @@
 //! The connections between simulated processes, and which end still considers them open.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use swimring::proto::hello::Class;
 use swimring_membership::Instant;
-use swimring_membership::ordered::OrderedMap;
 
 use crate::network::flow::Flow;
 use crate::world::host::Input;
@@ -156,8 +155,8 @@ impl Conns {
 
     /// The number of connections of a class between each pair of processes. Only those count that both ends consider
     /// open.
-    pub(crate) fn between(&self, class: Class) -> OrderedMap<(Process, Process), usize> {
-        let mut counts = OrderedMap::new();
+    pub(crate) fn between(&self, class: Class) -> BTreeMap<(Process, Process), usize> {
+        let mut counts = BTreeMap::new();
         let whole = |conn: &&Conn| conn.class == class && conn.ends.iter().all(|end| end.open);
         for conn in self.slots.iter().filter_map(Option::as_deref).filter(whole) {
             let one = conn.ends[0].process;

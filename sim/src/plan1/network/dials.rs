@@ -1,12 +1,11 @@
 //! Remembers the recent dials of every process, so that the world can check the retry rules.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use swimring::proto::hello::Class;
 use swimring::proto::peers::{DialId, Target};
-use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Instant, NodeId, Peer};
 
 use crate::network::connections::Process;
@@ -17,27 +16,27 @@ const REMEMBERED_FOR: Duration = Duration::from_secs(120);
 /// The recent and current dials of all processes.
 #[derive(Debug, Default)]
 pub(crate) struct Dials {
-    of: OrderedMap<(Process, Class), Dialled>,
+    of: BTreeMap<(Process, Class), Dialled>,
     /// When each process was last without any connection.
-    last_alone: OrderedMap<Process, Instant>,
+    last_alone: BTreeMap<Process, Instant>,
 }
 
 /// The dials of one process for one class of connections.
 #[derive(Debug, Default)]
 struct Dialled {
     /// Recent dials by address.
-    times: OrderedMap<SocketAddr, VecDeque<Instant>>,
+    times: BTreeMap<SocketAddr, VecDeque<Instant>>,
     /// Recent successful dials by address.
-    reached: OrderedMap<SocketAddr, VecDeque<Instant>>,
+    reached: BTreeMap<SocketAddr, VecDeque<Instant>>,
     in_flight: BTreeSet<DialId>,
     /// The peers to which it has a connection.
     connected: BTreeSet<Peer>,
     /// Failures in a row by target.
-    failures: OrderedMap<Target, u32>,
+    failures: BTreeMap<Target, u32>,
     /// When the process last reset the failures of a peer.
-    forgotten: OrderedMap<Peer, Instant>,
+    forgotten: BTreeMap<Peer, Instant>,
     /// Retry delays by address and expected node: when each began and when it ends.
-    waits: OrderedMap<(SocketAddr, Option<NodeId>), (Instant, Instant)>,
+    waits: BTreeMap<(SocketAddr, Option<NodeId>), (Instant, Instant)>,
 }
 
 impl Dials {

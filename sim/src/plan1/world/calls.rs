@@ -3,7 +3,7 @@
 //! Events of the world take the place of the runtime's tasks and streams. A handler waits and returns the body that it
 //! got, so that a mixed-up answer is noticed.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,9 +19,11 @@ use swimring::proto::report::SERVICE;
 use swimring::proto::shutdown::Unfinished;
 use swimring::proto::view::View;
 use swimring::ring::{Hashing, KeyHash, KeyHasher};
-use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Instance, Instant, NodeId, Peer, Rng};
 
+pub(crate) use self::ledger::Ledger;
+use self::links::{Links, Upkeep};
+pub(crate) use self::serving::call_of;
 use crate::network::connections::Process;
 use crate::network::flow::LANES;
 use crate::plan;
@@ -29,10 +31,6 @@ use crate::world::World;
 use crate::world::draws::For;
 use crate::world::host::{Home, peers_config};
 use crate::world::table::Table;
-
-pub(crate) use self::ledger::Ledger;
-use self::links::{Links, Upkeep};
-pub(crate) use self::serving::call_of;
 
 mod connections;
 mod detours;
@@ -141,7 +139,7 @@ pub(crate) struct App {
     held: Table<KeyHash, u64>,
     pub(crate) peers: Peers,
     pub(crate) links: Links,
-    conns: OrderedMap<ConnId, Instance>,
+    conns: BTreeMap<ConnId, Instance>,
     admission: Admission,
     pub(crate) leaving: bool,
     /// Whether this process has stopped making calls.
@@ -154,9 +152,9 @@ pub(crate) struct App {
     view: Option<Arc<View>>,
     budget: Budget,
     /// Calls of this process without an outcome, by number.
-    active: OrderedMap<u64, Active>,
+    active: BTreeMap<u64, Active>,
     /// Handler runs by number.
-    running: OrderedMap<u64, Running>,
+    running: BTreeMap<u64, Running>,
     armed: Option<Instant>,
     /// When something was first and last handed to a connection since its peer was last heard.
     unanswered: Table<ConnId, (Instant, Instant)>,
@@ -186,7 +184,7 @@ impl App {
             held: Table::default(),
             peers: Peers::new(Class::Calls, peer, me.life, peers_config(Class::Calls, limits), rng.fork(1)),
             links: Links::default(),
-            conns: OrderedMap::new(),
+            conns: BTreeMap::new(),
             admission: Admission::new(me, self::limits(limits)),
             leaving: false,
             stopped_calling: false,
@@ -195,8 +193,8 @@ impl App {
             repeats: Default::default(),
             view: None,
             budget: Budget::default(),
-            active: OrderedMap::new(),
-            running: OrderedMap::new(),
+            active: BTreeMap::new(),
+            running: BTreeMap::new(),
             armed: None,
             unanswered: Table::default(),
             heard: Table::default(),

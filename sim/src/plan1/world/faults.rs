@@ -1,10 +1,9 @@
 //! Executes the steps of a plan: faults, joins, leaves and measurements.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use swimring_membership::NodeId;
-use swimring_membership::ordered::OrderedMap;
 
 use crate::network::Layer;
 use crate::network::connections::Process;
@@ -295,7 +294,7 @@ impl World {
     /// The running host that owns a key in most views.
     fn owner_in_most_views(&mut self, key: &str, up: &[usize]) -> Option<usize> {
         let hash = self.hasher.hash(key.as_bytes());
-        let mut votes = OrderedMap::<NodeId, usize>::new();
+        let mut votes = BTreeMap::<NodeId, usize>::new();
         for host in up.iter().filter(|host| self.hosts[**host].home == Home::Here).copied().collect::<Vec<_>>() {
             if let Ok(owner) = self.view(host).ring().owner(hash) {
                 *votes.entry(owner).or_insert(0) += 1;

@@ -1,10 +1,10 @@
 //! Writes the history of a plan of version 1, from which its impact follows. That changes nothing in the run.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::Serialize;
 use swimring_membership::Instant;
-use swimring_membership::ordered::OrderedMap;
 
 use super::World;
 use crate::checks::values::OperationResult;
@@ -29,15 +29,15 @@ pub(crate) enum Id {
 #[derive(Debug, Default)]
 pub(crate) struct HistoryWriter {
     history: History,
-    in_flight: OrderedMap<Id, usize>,
+    in_flight: BTreeMap<Id, usize>,
     /// The put that has stored each version of a key.
-    puts: OrderedMap<(Option<usize>, u64), usize>,
+    puts: BTreeMap<(Option<usize>, u64), usize>,
     /// The version that each read has found.
-    versions: OrderedMap<usize, u64>,
+    versions: BTreeMap<usize, u64>,
     /// The step that has laid each layer of the network.
-    layers: OrderedMap<usize, usize>,
+    layers: BTreeMap<usize, usize>,
     /// The index in the history of each ring, by its digest.
-    rings: OrderedMap<u128, usize>,
+    rings: BTreeMap<u128, usize>,
     next_snapshot: Instant,
     is_audited: bool,
 }
@@ -46,7 +46,7 @@ pub(crate) struct HistoryWriter {
 #[doc(hidden)]
 #[derive(Debug, Serialize)]
 pub struct Judgement {
-    rules: OrderedMap<Rule, u64>,
+    rules: BTreeMap<Rule, u64>,
     warnings: Vec<Violation>,
 }
 

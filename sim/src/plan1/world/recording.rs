@@ -1,12 +1,11 @@
 //! Records what happens in a run, for reports and other tools. The file has one JSON object a line.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::io::{BufWriter, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Instant, NodeId, State};
 
 use crate::checks::{Counts, Violation};
@@ -140,7 +139,7 @@ pub(crate) struct Tail {
     /// The message of the panic that ended the run.
     pub(crate) panic: Option<String>,
     pub(crate) checks: Counts,
-    pub(crate) faults: OrderedMap<String, u64>,
+    pub(crate) faults: BTreeMap<String, u64>,
     /// Recordings before 0.1.4 have none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) history: Option<History>,
@@ -222,11 +221,11 @@ pub(crate) struct Recorder {
     events: Vec<(f64, Event)>,
     not_kept: u64,
     /// The number of nodes with each view, by digest, and the view of each node.
-    views: OrderedMap<u128, usize>,
-    held: OrderedMap<usize, u128>,
-    by_id: OrderedMap<NodeId, usize>,
+    views: BTreeMap<u128, usize>,
+    held: BTreeMap<usize, u128>,
+    by_id: BTreeMap<NodeId, usize>,
     /// Send times of packets in flight.
-    sent: OrderedMap<PacketId, Instant>,
+    sent: BTreeMap<PacketId, Instant>,
     /// The packet that is being handled.
     reading: Option<Delivery>,
     steps: VecDeque<Step>,
@@ -435,7 +434,7 @@ impl Recorder {
     /// The latest steps that may have caused what these nodes did at `now`: their own, and those of other nodes before
     /// they sent a packet that these nodes handled.
     fn past(&self, nodes: &[usize], now: f64) -> Vec<Step> {
-        let mut until: OrderedMap<usize, f64> = nodes.iter().map(|node| (*node, now)).collect();
+        let mut until: BTreeMap<usize, f64> = nodes.iter().map(|node| (*node, now)).collect();
         let mut past = Vec::new();
         for step in self.steps.iter().rev() {
             if past.len() >= EXPLANATION_STEPS_MAX {

@@ -1,11 +1,11 @@
 //! Runs the scripts of many seeds, and adds up their violations, their impact and the rules that they have used.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use serde::{Deserialize, Serialize};
-use swimring_membership::ordered::OrderedMap;
 use twox_hash::XxHash3_64;
 
 use crate::incident::findings::{Property, Rule};
@@ -50,24 +50,24 @@ pub(in crate::tools) struct Summary {
     broke: Tally,
     /// How many plans have met each known fault, and the lowest of their seeds.
     #[serde(default)]
-    known_faults: OrderedMap<KnownFault, Sightings>,
+    known_faults: BTreeMap<KnownFault, Sightings>,
     /// How many of the plans with violations have one that no known fault explains.
     #[serde(default)]
     new_violations: u64,
     /// Without the plans that only meet known faults, if the sweep allows these.
     failures: Vec<Failure>,
     /// The steps that have hit something, by their first word.
-    faults: OrderedMap<String, u64>,
-    pub(in crate::tools) oracles: OrderedMap<Property, u64>,
+    faults: BTreeMap<String, u64>,
+    pub(in crate::tools) oracles: BTreeMap<Property, u64>,
     /// How many plans have violated each property.
-    broken: OrderedMap<Property, u64>,
-    rules: OrderedMap<Rule, u64>,
+    broken: BTreeMap<Property, u64>,
+    rules: BTreeMap<Rule, u64>,
     undecided_keys: usize,
     calls: u64,
-    impact: OrderedMap<Measure, Distribution>,
+    impact: BTreeMap<Measure, Distribution>,
     node_seconds: f64,
     wall_s: f64,
-    totals: OrderedMap<String, u64>,
+    totals: BTreeMap<String, u64>,
 }
 
 #[derive(Copy, Clone, Debug, Serialize, Deserialize)]
@@ -93,7 +93,7 @@ struct Distribution {
     worst: u64,
     worst_seed: u64,
     /// How many plans have had each value.
-    plans: OrderedMap<u64, u64>,
+    plans: BTreeMap<u64, u64>,
 }
 
 impl Scripts {
@@ -185,7 +185,7 @@ impl Sweep {
     }
 }
 
-fn add_up<K: Ord>(sums: &mut OrderedMap<K, u64>, counts: impl IntoIterator<Item = (K, u64)>) {
+fn add_up<K: Ord>(sums: &mut BTreeMap<K, u64>, counts: impl IntoIterator<Item = (K, u64)>) {
     for (key, count) in counts {
         *sums.entry(key).or_default() += count;
     }

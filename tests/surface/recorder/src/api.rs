@@ -11,12 +11,8 @@ pub(crate) const INTERNAL_CRATES: [&str; 5] =
 
 /// Items of the other crates that are hidden from the documentation, and whose source says that they may change. They count as
 /// private, so no statement names them.
-const UNSTABLE: [&str; 4] = [
-    "swimring::test_kit::incident",
-    "swimring_membership::ordered",
-    "swimring_sim::tools::incidents",
-    "swimring_sim::tools::shrink::Reduction",
-];
+const UNSTABLE: [&str; 3] =
+    ["swimring::test_kit::incident", "swimring_sim::tools::incidents", "swimring_sim::tools::shrink::Reduction"];
 
 /// An item among all crates. rustdoc's ids count within one crate.
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]

@@ -1,10 +1,11 @@
 //! Groups the parts of a client's commands by owner, and sends one such batch.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use bytes::Bytes;
 use smallvec::SmallVec;
 use swimring_membership::NodeId;
 use swimring_membership::codec::Slice;
-use swimring_membership::ordered::{OrderedMap, OrderedSet};
 use swimring_ring::KeyHash;
 
 use super::Keyed;
@@ -74,7 +75,7 @@ pub(super) fn group_by_owner<'a>(redis: &Redis, parts: &[Part<'a>], may_share: b
     let view = redis.host().view();
     let mut batches: Vec<OwnerBatch<'a>> = Vec::new();
     // The position of each owner's last batch.
-    let mut last_batches = OrderedMap::new();
+    let mut last_batches = BTreeMap::new();
     // Each lookup misses the cache. In a loop of their own, the lookups wait for the memory at the same time.
     let ring = view.value_ring();
     let owners: SmallVec<[_; USUAL_PARTS]> =
@@ -191,7 +192,7 @@ impl<'a> OwnerBatch<'a> {
 
     /// Replaces the first use of each script's digest with its text.
     fn add_texts<'b>(&'b self, batch: &mut Batch<'b>) {
-        let mut digests = OrderedSet::new();
+        let mut digests = BTreeSet::new();
         for (part, command) in self.parts.iter().zip(&mut batch.commands) {
             if let Some(text) = part.of.step.as_ref().and_then(|step| step.text.as_ref())
                 && digests.insert(&part.command[1])

@@ -2,8 +2,9 @@
 //!
 //! The commands at one key hash keep their order, and a [signal](crate::owner::signals) follows all earlier writes. Nothing else waits.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use smallvec::SmallVec;
-use swimring_membership::ordered::{OrderedMap, OrderedSet};
 use swimring_ring::KeyHash;
 
 use crate::wire::COMMANDS_MAX;
@@ -49,7 +50,7 @@ pub(super) enum Turn {
 #[derive(Default)]
 pub(super) struct Findings {
     /// The key hashes whose owners have held a unit.
-    pub(super) held: OrderedSet<KeyHash>,
+    pub(super) held: BTreeSet<KeyHash>,
     /// The units from this number on follow a write that has failed.
     pub(super) failed_before: Option<usize>,
 }
@@ -90,7 +91,7 @@ struct Group {
 struct Round<'a> {
     findings: &'a Findings,
     owners_can_hold: bool,
-    groups: OrderedMap<KeyHash, Group>,
+    groups: BTreeMap<KeyHash, Group>,
     /// Of the units so far.
     writes: Writes,
     /// Those that wait for no other write. Waiting for them costs one round, however many there are.
@@ -108,7 +109,7 @@ pub(super) fn plan(units: &[Unit], findings: &Findings, owners_can_hold: bool) -
     let mut round = Round {
         findings,
         owners_can_hold,
-        groups: OrderedMap::new(),
+        groups: BTreeMap::new(),
         writes: Writes::None,
         leading_writes: Writes::None,
         has_waiting_message: false,
@@ -208,7 +209,7 @@ mod tests {
         for round in 1..=2 * all.len() {
             let turns = plan(&left, &findings, true);
             let early = left.iter().zip(&turns).filter(|(unit, turn)| **turn == Turn::Early && is_signal(unit));
-            let held: OrderedSet<KeyHash> = early.filter_map(|(unit, _)| unit.key_hash).collect();
+            let held: BTreeSet<KeyHash> = early.filter_map(|(unit, _)| unit.key_hash).collect();
             let mut turns = turns.into_iter();
             left.retain(|unit| {
                 rounds[unit.number] = round;

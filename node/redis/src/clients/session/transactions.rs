@@ -1,9 +1,9 @@
 //! `MULTI`, `WATCH` and `EXEC`.
 
-use std::collections::VecDeque;
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use swimring_membership::ordered::{Entry, OrderedMap};
 
 use super::super::calling::final_reply;
 use super::super::keyed::{self, Keyed, Origin};
@@ -45,7 +45,7 @@ pub(super) struct Watched {
     quota: Quota,
 }
 
-type Versions = OrderedMap<(u8, Bytes), u64>;
+type Versions = BTreeMap<(u8, Bytes), u64>;
 
 impl Session {
     /// Whether a command waits for `EXEC`.

@@ -1,10 +1,10 @@
 //! A *program*: the scripts and commands of one client at one key hash that run as one atomic step.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::Bytes;
 use swimring_membership::codec::Slice;
-use swimring_membership::ordered::OrderedMap;
 use swimring_runtime::calls::Calls;
 use swimring_runtime::service::Request;
 use swimring_values::store::Store;
@@ -84,7 +84,7 @@ impl Program {
         let commands = batch.commands.get(positions)?;
         let share = |argument: &Slice<'_>| request.body.slice_ref(argument.0);
         // The node may forget its scripts at any time.
-        let mut texts: OrderedMap<Bytes, Bytes> = OrderedMap::new();
+        let mut texts: BTreeMap<Bytes, Bytes> = BTreeMap::new();
         let mut steps = Vec::with_capacity(commands.len());
         for command in commands {
             let text = match &**command {

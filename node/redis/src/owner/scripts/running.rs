@@ -1,8 +1,9 @@
 //! One run of a program: which commands its scripts may call, and what they do. Nothing here changes the store or sends a message.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use smallvec::SmallVec;
-use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Rng, codec};
 use swimring_values::store::Store;
 
@@ -32,7 +33,7 @@ pub(super) struct Attempt {
     /// Where `math.random` begins.
     pub(super) seed: u64,
     /// The steps that do not run, by position, with their errors. So a script that the node refuses changes nothing.
-    pub(super) refused: OrderedMap<usize, Reply>,
+    pub(super) refused: BTreeMap<usize, Reply>,
 }
 
 impl Attempt {

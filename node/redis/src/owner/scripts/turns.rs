@@ -1,8 +1,8 @@
 //! Lets the scripts of one key hash take turns. Those of a busy queue would otherwise conflict, and run twice.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
-use swimring_membership::ordered::OrderedMap;
 use swimring_ring::KeyHash;
 use swimring_runtime::lock::Lock;
 use tokio::sync::{Mutex, OwnedMutexGuard};
@@ -15,7 +15,7 @@ pub(super) struct Turns(Lock<Queues>);
 
 #[derive(Default)]
 struct Queues {
-    all: OrderedMap<KeyHash, Weak<Mutex<()>>>,
+    all: BTreeMap<KeyHash, Weak<Mutex<()>>>,
     /// How many were in use when the others were last removed.
     kept: usize,
 }

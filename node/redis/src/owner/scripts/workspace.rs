@@ -2,8 +2,9 @@
 //!
 //! A key is copied when the script first uses it. Large values and collections share their memory with the store.
 
+use std::collections::BTreeMap;
+
 use smallvec::SmallVec;
-use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Instant, NodeId};
 use swimring_ring::KeyHash;
 use swimring_values::replica::stored::cells::Layout;
@@ -33,7 +34,7 @@ pub(crate) struct Workspace {
     /// The store's writer for counters, as it was when the last key was copied.
     writer: Option<Writer>,
     /// By the names under which they are stored.
-    keys: OrderedMap<Vec<u8>, Key>,
+    keys: BTreeMap<Vec<u8>, Key>,
     allowance: Allowance,
 }
 
@@ -99,7 +100,7 @@ impl Workspace {
             seed: 0,
             allocate: KeyValue::new,
         });
-        Self { now, key_hash, copies, writer: None, keys: OrderedMap::new(), allowance: Allowance::of(limits) }
+        Self { now, key_hash, copies, writer: None, keys: BTreeMap::new(), allowance: Allowance::of(limits) }
     }
 
     pub(super) fn now(&self) -> Instant {

@@ -2,10 +2,10 @@
 //!
 //! Each version of a list wakes one client, the one that has waited longest. If its pop leaves elements, that version wakes the next.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use swimring_membership::Instant;
-use swimring_membership::ordered::OrderedMap;
 
 use crate::commands::blocking::Need;
 
@@ -36,7 +36,7 @@ pub(super) struct Place {
 
 /// Dropping a `W` wakes its client.
 pub(super) struct Line<W> {
-    waiters: OrderedMap<Place, W>,
+    waiters: BTreeMap<Place, W>,
     joined: u64,
     /// The version for which a client was woken last, and when its turn ends.
     turn: Option<(u64, Instant)>,
@@ -44,7 +44,7 @@ pub(super) struct Line<W> {
 
 impl<W> Default for Line<W> {
     fn default() -> Self {
-        Self { waiters: OrderedMap::new(), joined: 0, turn: None }
+        Self { waiters: BTreeMap::new(), joined: 0, turn: None }
     }
 }
 

@@ -4,12 +4,11 @@
 //! as it would for the next owner. That needs no write to a disk.
 
 use std::cmp::Reverse;
-use std::collections::BinaryHeap;
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use swimring_forwarder::wire::Scope;
-use swimring_membership::ordered::{OrderedMap, OrderedSet};
 use swimring_membership::{Instant, Member, NodeId, Phase, codec};
 use swimring_proto::epochs::{EpochId, List, Lists, Owner};
 use swimring_proto::view::View;
@@ -42,7 +41,7 @@ struct HolderQuestion {
 struct HolderPart {
     part: Part,
     /// Of each group at which it has looked.
-    positions: OrderedMap<u16, GroupPositions>,
+    positions: BTreeMap<u16, GroupPositions>,
     /// The ids of the processes whose confirmed writes it has.
     vouches_for: Vec<u64>,
 }
@@ -64,7 +63,7 @@ pub(crate) fn service(store: Store, parcels: Parcels) -> service::Entry {
 async fn part(store: &Store, HolderQuestion { page, present, settled }: &HolderQuestion) -> Option<HolderPart> {
     let vouches_for = store.with(|replica| replica.vouches_for())?;
     let mut listing = Listing::new(page, store.now()?);
-    let mut positions = OrderedMap::new();
+    let mut positions = BTreeMap::new();
     for group in group_of(page.from.0)..1 << GROUPS_LOG2 {
         if listing.bytes > page.bytes_max {
             listing.part.until = Until::Before(Position(u64::from(group) << (64 - GROUPS_LOG2), Vec::new()));
@@ -109,7 +108,7 @@ pub(super) fn stalled_lists(view: &View) -> Option<Lists> {
 pub(super) async fn ask(node: &Host, lists: &Lists, from: &Position) -> Result<Page, Failed> {
     let view = node.view();
     let listed = lists.past_and_present_owners().map(|owner| owner.process.node);
-    let holders: OrderedSet<NodeId> = listed.filter(|id| view.member(*id).is_some_and(Member::is_in_service)).collect();
+    let holders: BTreeSet<NodeId> = listed.filter(|id| view.member(*id).is_some_and(Member::is_in_service)).collect();
     let page = Question::new(node, 0, from, holders.len())?;
     let question = encode(&HolderQuestion { page, present: lists.present_id(), settled: lists.settled_id() });
     let options = CallOptions::new(SERVICE, "export", question, ANSWER_TIMEOUT).idempotent(true);

@@ -2,13 +2,13 @@
 //!
 //! Its record has only its kind. Its owner keeps the collection as it was then, which shares its leaves with the store.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use swimring_forwarder::wire::Scope;
 use swimring_membership::codec::{self, Blob};
-use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Instance, Instant};
 use swimring_runtime::calls::{CallOptions, Calls};
 use swimring_runtime::host::Host;
@@ -49,7 +49,7 @@ pub(crate) struct Waiting(Arc<Lock<Shelf>>);
 #[derive(Default)]
 struct Shelf {
     /// Each with its last use.
-    by_number: OrderedMap<u64, (Collection, Instant)>,
+    by_number: BTreeMap<u64, (Collection, Instant)>,
     last_number: u64,
 }
 

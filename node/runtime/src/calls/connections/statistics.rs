@@ -1,9 +1,8 @@
 //! What reports and metrics say about the connections for calls.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Instant, NodeId, Peer};
 use swimring_proto::view::View;
 
@@ -33,8 +32,8 @@ impl Connections {
 
     /// How many acknowledgements each node has sent. QUIC sends them without a handler, so they arrive in time even from
     /// a node whose CPU is overloaded.
-    pub(crate) fn acknowledged(&self) -> OrderedMap<NodeId, u64> {
-        let mut all = OrderedMap::new();
+    pub(crate) fn acknowledged(&self) -> BTreeMap<NodeId, u64> {
+        let mut all = BTreeMap::new();
         for open in &self.open {
             *all.entry(open.node).or_default() += open.connection.stats().frame_rx.acks;
         }
@@ -42,7 +41,7 @@ impl Connections {
     }
 
     /// The nodes that have acknowledged packets since [`acknowledged`](Self::acknowledged) returned `before`.
-    pub(crate) fn reached_since(&self, before: &OrderedMap<NodeId, u64>) -> BTreeSet<NodeId> {
+    pub(crate) fn reached_since(&self, before: &BTreeMap<NodeId, u64>) -> BTreeSet<NodeId> {
         let mut acknowledged = self.acknowledged();
         acknowledged.retain(|node, acks| *acks > before.get(node).copied().unwrap_or(0));
         acknowledged.into_keys().collect()

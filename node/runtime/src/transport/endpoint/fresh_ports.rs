@@ -3,13 +3,13 @@
 //! Connection tracking chooses the destination of a UDP flow once, and each packet renews that choice. So the retries from one
 //! port would keep a flow alive that leads to a replaced container, or back to this node.
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
 use quinn::{ClientConfig, Connection, Endpoint};
 use swimring_membership::Instant;
-use swimring_membership::ordered::OrderedSet;
 use swimring_proto::hello::Class;
 use tokio::time::{sleep, timeout};
 
@@ -51,7 +51,7 @@ pub(super) struct FreshPorts {
 #[derive(Default)]
 pub(super) struct History {
     /// The addresses whose last dial has not succeeded.
-    failed: OrderedSet<SocketAddr>,
+    failed: BTreeSet<SocketAddr>,
     next_try_at: Instant,
 }
 

@@ -1,8 +1,6 @@
 //! Which nodes consider themselves the owners of which keys, and when that is not exactly one node.
 
-use std::collections::BTreeSet;
-
-use swimring_membership::ordered::{OrderedMap, sort_by_key};
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::is_running;
 use crate::test_kit::incident::history::{History, NodeState, Nodes, Period, Snapshot};
@@ -11,7 +9,7 @@ use crate::test_kit::incident::history::{History, NodeState, Nodes, Period, Snap
 #[derive(Clone, PartialEq, Debug)]
 pub struct Claims {
     /// For each set of nodes: the share of the key hashes that exactly these claim.
-    shares: OrderedMap<Nodes, f64>,
+    shares: BTreeMap<Nodes, f64>,
 }
 
 /// A period in which some keys did not have exactly one owner.
@@ -49,7 +47,7 @@ impl Claims {
                 claimants.extend(owner.filter(|owner| rings.get(*owner) == Some(&Some(ring))));
             }
         }
-        let mut shares = OrderedMap::<Nodes, f64>::new();
+        let mut shares = BTreeMap::<Nodes, f64>::new();
         for nodes in claimants {
             *shares.entry(nodes).or_default() += 1.0 / samples as f64;
         }
@@ -99,7 +97,7 @@ fn claimed_ring(state: &NodeState) -> Option<usize> {
 pub fn disputes(claims: &[(Period, Claims)]) -> Vec<Dispute> {
     let mut disputes = disputes_of_kind(claims, DisputeKind::Unclaimed);
     disputes.extend(disputes_of_kind(claims, DisputeKind::Doubled));
-    sort_by_key(&mut disputes, |dispute| dispute.time.start);
+    disputes.sort_by_key(|dispute| dispute.time.start);
     disputes
 }
 

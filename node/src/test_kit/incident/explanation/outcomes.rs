@@ -3,8 +3,6 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use swimring_membership::ordered::sort_by_key;
-
 use super::waits::wait_of;
 use super::{is_running, wording};
 use crate::test_kit::incident::history::{History, Nodes, Operation, Outcome, Snapshot};
@@ -54,7 +52,7 @@ impl Outcomes {
                 outcomes.add_setback(operation, Circumstance::of(history, operation));
             }
         }
-        sort_by_key(&mut outcomes.setbacks, |setback| (setback.outcome == Outcome::Done, Reverse(setback.operations)));
+        outcomes.setbacks.sort_by_key(|setback| (setback.outcome == Outcome::Done, Reverse(setback.operations)));
         outcomes
     }
 

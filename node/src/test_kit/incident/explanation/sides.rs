@@ -1,6 +1,6 @@
 //! Divides a cluster into sides: groups of nodes to which the same happened.
 
-use swimring_membership::ordered::{OrderedMap, sort_by_key};
+use std::collections::BTreeMap;
 
 use crate::test_kit::incident::history::{History, Nodes};
 
@@ -21,12 +21,12 @@ pub fn of(history: &History) -> Vec<Nodes> {
 
 /// Groups the nodes that have the same trait, in the order of their first nodes.
 pub(crate) fn split<T: Ord>(nodes: &Nodes, trait_of: impl Fn(usize) -> T) -> Vec<Nodes> {
-    let mut groups = OrderedMap::<T, Nodes>::new();
+    let mut groups = BTreeMap::<T, Nodes>::new();
     for node in nodes {
         groups.entry(trait_of(*node)).or_default().insert(*node);
     }
     let mut groups = Vec::from_iter(groups.into_values());
-    sort_by_key(&mut groups, |group| group.first().copied());
+    groups.sort_by_key(|group| group.first().copied());
     groups
 }
 

@@ -4,8 +4,6 @@ use std::cmp::Reverse;
 use std::ops::Range;
 use std::time::Duration;
 
-use swimring_membership::ordered::sort_by_key;
-
 use super::escape;
 use crate::test_kit::incident::history::{History, Period};
 
@@ -115,7 +113,7 @@ impl Canvas {
     /// the longer period is written.
     pub(super) fn notes(&mut self, colour: &str, notes: &[Note]) {
         let mut longest_first = Vec::from_iter(notes);
-        sort_by_key(&mut longest_first, |note| Reverse(note.time.end.saturating_sub(note.time.start)));
+        longest_first.sort_by_key(|note| Reverse(note.time.end.saturating_sub(note.time.start)));
         let mut taken: Vec<Range<f64>> = Vec::new();
         for note in longest_first {
             self.bar(&note.time, 3.0, colour, &note.text);

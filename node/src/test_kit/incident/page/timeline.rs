@@ -1,6 +1,6 @@
 //! The chart of the operations: for each node the outcomes of its callers, their waits, and whether it was ready.
 
-use swimring_membership::ordered::OrderedMap;
+use std::collections::BTreeMap;
 
 use super::canvas::{Canvas, Layer, Look, Note};
 use super::lanes::{self, Lane};
@@ -92,7 +92,7 @@ fn chart(history: &History, lanes: &[Lane]) -> String {
 /// Each column shows the shares of the fates of the operations that began in it.
 fn draw_operations(canvas: &mut Canvas, history: &History, nodes: &Nodes) {
     let width = canvas.end() / COLUMNS;
-    let mut columns = OrderedMap::<u32, OrderedMap<Fate, u32>>::new();
+    let mut columns = BTreeMap::<u32, BTreeMap<Fate, u32>>::new();
     for operation in history.operations.iter().filter(|operation| nodes.contains(&operation.node)) {
         let Some(fate) = Fate::of(operation) else { continue };
         let column = operation.time.start.div_duration_f64(width) as u32;

@@ -1,9 +1,8 @@
 //! Writes the state of the cluster into the history.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Member, NodeId, Phase, State};
 use swimring_proto::eligibility::Reason;
 use swimring_redis::commands::tag;
@@ -140,11 +139,11 @@ impl Stage {
         }
     }
 
-    fn present_in(&self, view: &View) -> OrderedMap<NodeId, usize> {
+    fn present_in(&self, view: &View) -> BTreeMap<NodeId, usize> {
         self.numbers_of(view.members().filter(|member| member.is_in_service()))
     }
 
-    fn numbers_of<'a>(&self, members: impl Iterator<Item = &'a Member>) -> OrderedMap<NodeId, usize> {
+    fn numbers_of<'a>(&self, members: impl Iterator<Item = &'a Member>) -> BTreeMap<NodeId, usize> {
         let first = self.sim.shared().lock().first;
         let number_of =
             |member: &Member| member.record.profile().name.as_str().strip_prefix('n')?.parse::<usize>().ok();

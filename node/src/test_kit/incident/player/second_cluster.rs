@@ -1,9 +1,9 @@
 //! Starts a second cluster beside that of the history, and records what passes from one into the other.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use swimring_membership::ordered::OrderedMap;
 
 use super::Stage;
 use crate::Swimring;
@@ -17,8 +17,8 @@ const STARTS_WITHIN: Duration = Duration::from_secs(120);
 /// The cluster in which each thing was first seen.
 #[derive(Default)]
 pub(super) struct Origins {
-    processes: OrderedMap<u64, Cluster>,
-    eras: OrderedMap<u64, Cluster>,
+    processes: BTreeMap<u64, Cluster>,
+    eras: BTreeMap<u64, Cluster>,
 }
 
 impl Stage {

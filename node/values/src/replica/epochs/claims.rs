@@ -2,9 +2,9 @@
 //!
 //! Arcs for which calls wait come first. The groups follow in turns, as fast as the holders take them.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use swimring_membership::ordered::{OrderedMap, OrderedSet};
 use swimring_membership::{Instance, Instant, NodeId};
 
 use super::Epochs;
@@ -74,35 +74,35 @@ impl Demand {
 #[derive(Debug, Default)]
 pub(super) struct Claims {
     pub(super) began: Instant,
-    pub(super) open: OrderedMap<u16, Claim>,
+    pub(super) open: BTreeMap<u16, Claim>,
     /// The arcs of open claims that need absent holders, and the names of these.
-    pub(super) missing: OrderedMap<u16, Arcs>,
-    pub(super) awaited: OrderedSet<String>,
+    pub(super) missing: BTreeMap<u16, Arcs>,
+    pub(super) awaited: BTreeSet<String>,
     /// The same names as each owner has told them, by its place.
-    pub(super) awaited_by: OrderedMap<usize, OrderedSet<String>>,
+    pub(super) awaited_by: BTreeMap<usize, BTreeSet<String>>,
     /// By the index of the link, with the time of their arrival.
-    pub(super) reports: OrderedMap<usize, (Report, Instant)>,
+    pub(super) reports: BTreeMap<usize, (Report, Instant)>,
     /// The indices whose reports count, because their processes are present.
-    pub(super) witnesses: OrderedSet<usize>,
+    pub(super) witnesses: BTreeSet<usize>,
     /// By group: where the callers of each link wait.
-    pub(super) orphans: OrderedMap<u16, Vec<(usize, ArcId, Position)>>,
+    pub(super) orphans: BTreeMap<u16, Vec<(usize, ArcId, Position)>>,
     /// `None` while the store waits for more reports.
     pub(super) evidence: Option<Evidence>,
     /// When the evidence has to be gathered again.
     reconsider_at: Option<Instant>,
     /// What other owners have fetched and not got yet, with the indices of their links.
-    pub(super) fetched_by_others: OrderedMap<u16, Vec<(usize, Bundle)>>,
-    pub(super) adoptions: OrderedMap<WantId, Adoption>,
+    pub(super) fetched_by_others: BTreeMap<u16, Vec<(usize, Bundle)>>,
+    pub(super) adoptions: BTreeMap<WantId, Adoption>,
     /// The groups to look at.
-    pub(super) due: OrderedSet<u16>,
+    pub(super) due: BTreeSet<u16>,
     paused_until: Instant,
     /// Until then, a late report or the end of a lease may change the evidence. A turn would have to be repeated.
     undecided_until: Instant,
     /// How many groups each owner has last said that it claims, and when this store has said so.
-    pub(super) claimed_by: OrderedMap<usize, u16>,
+    pub(super) claimed_by: BTreeMap<usize, u16>,
     told_at: Instant,
     /// The indices of the owners that have stamped all their arcs, and this store's last change by then.
-    pub(super) finished: OrderedSet<usize>,
+    pub(super) finished: BTreeSet<usize>,
     pub(super) finished_in: Step,
 }
 
@@ -142,7 +142,7 @@ impl<W> Epochs<W> {
     pub(super) fn reconsider(&mut self, now: Instant, stored: &mut Stored<W>) {
         if self.is_active {
             let has_work = |group: &u16| !stored.entries.group((*group).into()).is_empty() || self.may_drop_leftovers();
-            let groups: OrderedSet<u16> = (0..GROUPS).filter(has_work).collect();
+            let groups: BTreeSet<u16> = (0..GROUPS).filter(has_work).collect();
             self.claims.due = &self.claims.due | &groups;
         }
         self.reconsider_claims(now, stored);
@@ -153,8 +153,7 @@ impl<W> Epochs<W> {
         if self.claims.evidence.is_some() {
             self.claims.due.extend(self.claims.open.keys());
         }
-        let urgent: OrderedSet<u16> =
-            self.waiters.unserved_groups().chain(self.claims.orphans.keys().copied()).collect();
+        let urgent: BTreeSet<u16> = self.waiters.unserved_groups().chain(self.claims.orphans.keys().copied()).collect();
         for group in urgent {
             self.check(now, stored, group);
         }
@@ -185,7 +184,7 @@ impl<W> Epochs<W> {
         let witnesses: Vec<Witness<'_>> = claims.witnesses.iter().map(witness).collect();
         let listed = || self.chosen.lists.past_and_present_owners().map(|owner| owner.process);
         let weighted = self.view.others.values().filter(|other| other.has_weight).map(|other| other.process.node);
-        let mut unheard: OrderedSet<NodeId> = listed()
+        let mut unheard: BTreeSet<NodeId> = listed()
             .map(|process| process.node)
             .filter(|node| self.view.others.contains_key(node))
             .chain(weighted)
@@ -197,7 +196,7 @@ impl<W> Epochs<W> {
         let overdue_at = claims.began + REPORTED_WITHIN;
         let is_expected = |process: Instance| is_present(process) && Some(process.life) != self.chosen.lists.silent();
         let is_late = |process: &Instance| now < overdue_at && is_expected(*process) && unheard.contains(&process.node);
-        let late: OrderedSet<Instance> = listed().filter(is_late).collect();
+        let late: BTreeSet<Instance> = listed().filter(is_late).collect();
         let judged_apart_at = claims.began + JUDGED_TOGETHER_FOR;
         if !late.is_empty() && now < judged_apart_at {
             claims.reconsider_at = Some(judged_apart_at);

@@ -1,9 +1,9 @@
 //! What the clocks of other stores show. Entries travel with deadlines by their sender's clock, so any delay that goes
 //! unnoticed makes a value expire later, and each further move adds to that.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Instance, Instant};
 
 use crate::replica::stored::requests::{HELD_UP_FOR, held_up_for};
@@ -13,7 +13,7 @@ const DRIFT_ONE_IN: u32 = 100;
 
 /// For each process, the reading of its clock that has arrived most promptly.
 #[derive(Debug, Default)]
-pub(super) struct Clocks(OrderedMap<Instance, Reading>);
+pub(super) struct Clocks(BTreeMap<Instance, Reading>);
 
 #[derive(Copy, Clone, Debug)]
 struct Reading {

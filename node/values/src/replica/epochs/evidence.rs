@@ -1,9 +1,9 @@
 //! Whether the reports prove that an owner knows all that was acknowledged in an arc. It is a function of lists and reports.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use smallvec::SmallVec;
-use swimring_membership::ordered::{OrderedMap, OrderedSet};
 use swimring_membership::{Instance, Instant, NodeId};
 use swimring_proto::epochs::{Epoch, List, Lists, Owner};
 use swimring_ring::{KeyHash, OwnerIndices, Ranking, Ring};
@@ -19,7 +19,7 @@ pub(super) struct Witness<'a> {
     pub(super) process: Instance,
     pub(super) report: &'a Report,
     /// See [`Lineage::files_end`].
-    pub(super) files_end: &'a OrderedMap<u64, Step>,
+    pub(super) files_end: &'a BTreeMap<u64, Step>,
     pub(super) has_undone_reset: bool,
     pub(super) received: Instant,
 }
@@ -52,9 +52,9 @@ pub(super) struct Inquiry<'a> {
     pub(super) lists: &'a Lists,
     pub(super) witnesses: Vec<Witness<'a>>,
     /// The present members that may have values, and have not reported.
-    pub(super) unheard: OrderedSet<NodeId>,
+    pub(super) unheard: BTreeSet<NodeId>,
     /// The listed processes among them that still get time. Their reports keep the writes that were open.
-    pub(super) late: OrderedSet<Instance>,
+    pub(super) late: BTreeSet<Instance>,
     /// Whether all have had their time.
     pub(super) is_overdue: bool,
     pub(super) lineage: &'a Lineage,
@@ -115,7 +115,7 @@ struct Doubted {
     fates: Vec<Fate>,
     /// The witness with the name or the directory of each.
     stand_ins: Vec<Option<u64>>,
-    silences: OrderedSet<Silence>,
+    silences: BTreeSet<Silence>,
     /// Whether each arc is proven, so that its holders need not be looked up.
     proves_all: bool,
     is_settled: bool,
@@ -452,7 +452,7 @@ mod tests {
             let held = List { epoch: 2, copies: rng.below(3) as u8, owners };
             let ring = Ring::build(Placement { arcs_log2: 8 }, held.ring_members());
             let mut reports = Vec::new();
-            let mut unheard = OrderedSet::new();
+            let mut unheard = BTreeSet::new();
             for node in nodes {
                 match rng.below(6) {
                     0 => reports.push(report(node, node)),

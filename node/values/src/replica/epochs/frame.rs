@@ -3,10 +3,10 @@
 //! A frame takes effect as a whole, so it needs only the last value of each key. If it had every version of a busy key, a slow
 //! link would never catch up.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use swimring_membership::codec;
-use swimring_membership::ordered::OrderedMap;
 
 use super::message::Message;
 use crate::replica::stored::arcs::ArcId;
@@ -35,7 +35,7 @@ struct WholeWrite {
 pub(super) struct OpenFrame {
     bytes: Vec<u8>,
     /// The writes on which no later message builds, by the number of their key.
-    replaceable: OrderedMap<u64, WholeWrite>,
+    replaceable: BTreeMap<u64, WholeWrite>,
     overwritten: Vec<WholeWrite>,
 }
 

@@ -1,10 +1,10 @@
 //! How stores exchange and save their [`Lineage`], and find out that the cluster has gone on without their files.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
 use swimring_membership::Instant;
-use swimring_membership::ordered::{OrderedMap, OrderedSet};
 use swimring_proto::epochs::{Epoch, List};
 
 use super::Epochs;
@@ -24,7 +24,7 @@ pub(super) struct OwnLineage {
     /// What the files lack of it. `None`: everything.
     unsaved: Option<Lineage>,
     /// This node, and those whose files it has taken.
-    names: OrderedSet<String>,
+    names: BTreeSet<String>,
     /// The entries with earlier stamps are in files that this process has set aside.
     set_aside_in: Epoch,
     /// All stamps in the files that it has taken are earlier. 0 once they are set aside.
@@ -42,14 +42,14 @@ pub(super) struct Exchange {
     /// Whether any segment of the other store has arrived.
     pub(super) was_heard: bool,
     /// See [`Lineage::files_end`].
-    pub(super) their_files_end: OrderedMap<u64, Step>,
+    pub(super) their_files_end: BTreeMap<u64, Step>,
     /// See [`Lineage::has_undone_reset`].
     pub(super) has_undone_reset: bool,
 }
 
 impl<W> Epochs<W> {
     /// Continues the lineages of the files that the store has taken, which are given by the names of their nodes.
-    pub(crate) fn continue_lineages(&mut self, stored: &mut Stored<W>, saved: OrderedMap<String, Lineage>) {
+    pub(crate) fn continue_lineages(&mut self, stored: &mut Stored<W>, saved: BTreeMap<String, Lineage>) {
         self.lineage.files_stamped_before = self.followed + 1;
         let began_after = saved.values().map(|lineage| lineage.began_after).min().unwrap_or(self.epoch());
         let known = &mut self.lineage.known;
@@ -195,7 +195,7 @@ impl<W> Epochs<W> {
 
     /// Once an epoch is settled, no claim depends on the processes that its list does not name.
     pub(super) fn forget_earlier_processes(&mut self) {
-        let listed: OrderedSet<u64> = self.chosen.lists.owners().map(|owner| owner.process.life).collect();
+        let listed: BTreeSet<u64> = self.chosen.lists.owners().map(|owner| owner.process.life).collect();
         self.lineage.known.has_undone_reset = false;
         self.lineage.known.silences.clear();
         self.lineage.known.synced.retain(|process, _| listed.contains(process));

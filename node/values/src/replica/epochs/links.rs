@@ -1,10 +1,10 @@
 //! The streams between a store and the others in one epoch, and the calls that carry them.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Index, IndexMut, Range};
 use std::time::Duration;
 
 use swimring_membership::codec::Slice;
-use swimring_membership::ordered::{OrderedMap, OrderedSet};
 use swimring_membership::{Backoff, Instance, Instant, NodeId};
 use swimring_proto::epochs::Owner;
 use swimring_proto::leases;
@@ -79,12 +79,12 @@ pub(super) struct Link {
 #[derive(Debug)]
 pub(super) struct Links {
     all: Vec<Link>,
-    indices: OrderedMap<Instance, usize>,
+    indices: BTreeMap<Instance, usize>,
     /// The links that may have something to send, and when those that have failed may try again.
-    ready: OrderedSet<usize>,
-    paused: OrderedMap<usize, Instant>,
+    ready: BTreeSet<usize>,
+    paused: BTreeMap<usize, Instant>,
     /// The link of each request in flight, and the lease that its receipt grants.
-    in_flight: OrderedMap<u64, (usize, ReadLease)>,
+    in_flight: BTreeMap<u64, (usize, ReadLease)>,
     last_request: u64,
     /// When to look for a silent owner next.
     watch_at: Option<Instant>,
@@ -99,10 +99,10 @@ impl Links {
     pub(super) fn new(owners: &[Owner], last_request: u64) -> Self {
         let mut links = Self {
             all: Vec::new(),
-            indices: OrderedMap::new(),
-            ready: OrderedSet::new(),
-            paused: OrderedMap::new(),
-            in_flight: OrderedMap::new(),
+            indices: BTreeMap::new(),
+            ready: BTreeSet::new(),
+            paused: BTreeMap::new(),
+            in_flight: BTreeMap::new(),
             last_request,
             watch_at: None,
             probe_at: None,

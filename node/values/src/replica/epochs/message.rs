@@ -1,10 +1,10 @@
 //! What stores say to each other under epochs: [`Message`]s, in one ordered stream for each pair of processes and each epoch.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use swimring_membership::codec::{self, Slice};
-use swimring_membership::ordered::{OrderedMap, OrderedSet};
 use swimring_proto::epochs::{Epoch, EpochId};
 use swimring_proto::leases;
 
@@ -111,11 +111,11 @@ pub(super) enum Message<'a> {
     /// From an owner: it has stamped all its arcs.
     Finished,
     /// From an owner: it has stamped all that it can without these absent members.
-    Awaits(OrderedSet<String>),
+    Awaits(BTreeSet<String>),
     /// The history of an arc has gone on from this position, and all holders know.
     WentOn(ArcId, Position),
     /// An owner has gone on without the last writes of these members.
-    MayHaveLost(OrderedSet<String>),
+    MayHaveLost(BTreeSet<String>),
     /// An operator has given up the absent holders of all earlier epochs.
     GiveUp,
     /// From an owner: a write whose value a later write of the same frame replaces.
@@ -149,7 +149,7 @@ pub(super) struct Report {
     /// The ids of the processes of which it has all that they have confirmed.
     pub(super) vouches_for: Vec<u64>,
     /// For how many more milliseconds each of these processes may read under its confirmation.
-    pub(super) bound_ms: OrderedMap<u64, u16>,
+    pub(super) bound_ms: BTreeMap<u64, u16>,
     /// The first epoch in which it was an owner. Only 0.1.4 reads it.
     pub(super) first_owned: Option<Epoch>,
     /// Whether its files go back to the first of the lists that name its directory.
@@ -157,5 +157,5 @@ pub(super) struct Report {
     pub(super) given_up_before: Epoch,
     pub(super) history: History,
     /// The positions at which its callers wait.
-    pub(super) orphans: OrderedSet<(ArcId, Position)>,
+    pub(super) orphans: BTreeSet<(ArcId, Position)>,
 }

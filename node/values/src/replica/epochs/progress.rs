@@ -1,9 +1,9 @@
 //! What a store tells of itself under epochs: to its operations, to the voters, and to operators.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use smallvec::SmallVec;
-use swimring_membership::ordered::{OrderedMap, OrderedSet};
 use swimring_membership::{Instant, NodeId};
 use swimring_proto::epochs::{Epoch, EpochId, Owner, Readiness, StoreStatus};
 use swimring_proto::member_report::LostValues;
@@ -25,13 +25,13 @@ const REPORTED_FOR: Duration = Duration::from_secs(600);
 #[derive(Debug, Default)]
 pub(super) struct PossibleLosses {
     /// With the epoch and the time at which that last happened.
-    members: OrderedMap<String, (Epoch, Instant)>,
-    unlogged: OrderedSet<String>,
+    members: BTreeMap<String, (Epoch, Instant)>,
+    unlogged: BTreeSet<String>,
 }
 
 impl PossibleLosses {
     /// Returns whether that is news.
-    pub(super) fn add(&mut self, now: Instant, epoch: Epoch, members: &OrderedSet<String>) -> bool {
+    pub(super) fn add(&mut self, now: Instant, epoch: Epoch, members: &BTreeSet<String>) -> bool {
         let is_news = members.iter().any(|name| self.members.get(name).is_none_or(|(known, _)| *known != epoch));
         if is_news {
             self.members.retain(|_, (_, at)| now < *at + REPORTED_FOR);
@@ -70,7 +70,7 @@ impl<W> Epochs<W> {
     }
 
     /// The absent holders for which any owner waits, or this store for one of its keys.
-    pub(crate) fn awaited_members(&self, key_hash: Option<KeyHash>) -> OrderedSet<String> {
+    pub(crate) fn awaited_members(&self, key_hash: Option<KeyHash>) -> BTreeSet<String> {
         let is_own_gap = key_hash.map_or(self.has_missing(), |key_hash| self.is_missing(key_hash));
         let of_others = self.claims.awaited_by.values().filter(|_| key_hash.is_none());
         of_others.chain(is_own_gap.then_some(&self.claims.awaited)).flatten().cloned().collect()
@@ -179,7 +179,7 @@ impl<W> Epochs<W> {
         Some(LostValues { members: recent.map(|(name, _)| name.clone()).collect(), ago_s })
     }
 
-    pub(crate) fn poll_lost_values(&mut self) -> Option<OrderedSet<String>> {
+    pub(crate) fn poll_lost_values(&mut self) -> Option<BTreeSet<String>> {
         Some(std::mem::take(&mut self.losses.unlogged)).filter(|members| !members.is_empty())
     }
 

@@ -1,6 +1,7 @@
 //! What a store tells the owners when an epoch begins, and how it hands over the arcs that they fetch.
 
-use swimring_membership::ordered::OrderedSet;
+use std::collections::BTreeSet;
+
 use swimring_membership::{Instant, NodeId};
 use swimring_proto::epochs::Owner;
 use swimring_proto::leases;
@@ -93,7 +94,7 @@ impl<W> Epochs<W> {
             has_files,
             given_up_before: self.given_up_before,
             history: stored.history(now),
-            orphans: OrderedSet::new(),
+            orphans: BTreeSet::new(),
         }
     }
 

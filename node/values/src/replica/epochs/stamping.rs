@@ -1,9 +1,9 @@
 //! How an owner comes to serve the arcs of a group: it fetches the highest position, judges the evidence, and stamps them.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 
 use swimring_membership::Instant;
-use swimring_membership::ordered::{OrderedSet, sort_by_key};
 
 use super::Epochs;
 use super::claims::{Claim, Demand, Offer};
@@ -54,7 +54,7 @@ impl<W> Epochs<W> {
     fn fetch_higher(&mut self, stored: &mut Stored<W>, group: u16, claim: &mut Claim, awaited: &Arcs) -> Arcs {
         let mut behind = Arcs::default();
         // Of equal offers, the one that was asked stays the first.
-        sort_by_key(&mut claim.offers, |offer| Reverse(offer.position));
+        claim.offers.sort_by_key(|offer| Reverse(offer.position));
         for offer in &mut claim.offers {
             if !self.claims.witnesses.contains(&offer.from) {
                 continue;
@@ -87,8 +87,8 @@ impl<W> Epochs<W> {
         let start_of = |number| self.positions.scheme.division.start_of(ArcId { group, number });
         let stamp_of = |number| self.positions.of(ArcId { group, number }).stamp;
         let mut proven = Arcs::default();
-        let mut lost = OrderedSet::new();
-        let mut omissions = OrderedSet::new();
+        let mut lost = BTreeSet::new();
+        let mut omissions = BTreeSet::new();
         self.claims.missing.remove(&group);
         for (verdict, arcs) in self.split_by_verdict(evidence, group, arcs) {
             // All groups are alike, so one arc of each soon names all members.

@@ -1,10 +1,9 @@
 //! An ordered stream of frames over calls that may fail, be repeated, or overtake each other.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use swimring_forwarder::wire::LANE_BODY_BYTES_MAX;
-use swimring_membership::ordered::OrderedMap;
 
 use super::frame::{OpenFrame, Target};
 use super::message::{Message, Receipt, Segment};
@@ -119,7 +118,7 @@ impl Outbound {
 #[derive(Debug, Default)]
 pub(super) struct Inbound {
     pub(super) next: u64,
-    waiting: OrderedMap<u64, Piece>,
+    waiting: BTreeMap<u64, Piece>,
     /// The segments so far of a long frame.
     partial: Vec<u8>,
     /// The last change that the stream has made at this store.

@@ -2,8 +2,9 @@
 //!
 //! Few bytes go into the stream. For more, the stream only carries a manifest, so the writes behind it do not wait.
 
+use std::collections::BTreeMap;
+
 use swimring_membership::Instant;
-use swimring_membership::ordered::OrderedMap;
 
 use super::Epochs;
 use super::claims::{Demand, Offer};
@@ -27,7 +28,7 @@ const OPEN_BYTES_MAX: usize = 4 << 20;
 #[derive(Debug, Default)]
 pub(super) struct OpenManifests {
     /// By group and number, with what each adds to `bytes`.
-    all: OrderedMap<(u16, u64), (Bundle, usize)>,
+    all: BTreeMap<(u16, u64), (Bundle, usize)>,
     bytes: usize,
     last_number: u64,
 }
@@ -113,8 +114,8 @@ impl<W> Epochs<W> {
     }
 
     /// The bytes of each of these arcs that has entries.
-    fn sizes_of(&self, stored: &Stored<W>, group: u16, arcs: &Arcs) -> OrderedMap<u16, usize> {
-        let mut sizes = OrderedMap::new();
+    fn sizes_of(&self, stored: &Stored<W>, group: u16, arcs: &Arcs) -> BTreeMap<u16, usize> {
+        let mut sizes = BTreeMap::new();
         if arcs.is_empty() {
             return sizes;
         }

@@ -3,9 +3,9 @@
 //! When the epoch ends first, such a caller becomes an *orphan*. It gets its answer if the next owner continues from this
 //! store's position, and otherwise hears that its operation may have run.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Instance, Instant};
 use swimring_ring::KeyHash;
 
@@ -65,9 +65,9 @@ struct Outcome {
 #[derive(Debug)]
 pub(super) struct Waiters<W> {
     /// By group. Each waits for one key hash, or for the whole group.
-    unserved: OrderedMap<u16, Vec<(Option<KeyHash>, W)>>,
-    unconfirmed: OrderedMap<Obstacle, Vec<(Need, Party<W>)>>,
-    orphans: OrderedMap<(ArcId, Position), Vec<Orphan<W>>>,
+    unserved: BTreeMap<u16, Vec<(Option<KeyHash>, W)>>,
+    unconfirmed: BTreeMap<Obstacle, Vec<(Need, Party<W>)>>,
+    orphans: BTreeMap<(ArcId, Position), Vec<Orphan<W>>>,
     /// The streams that carry these end with their epoch.
     outcomes: Vec<Outcome>,
     /// The most copies that a write of this store has asked for.
@@ -78,9 +78,9 @@ pub(super) struct Waiters<W> {
 impl<W> Default for Waiters<W> {
     fn default() -> Self {
         Self {
-            unserved: OrderedMap::new(),
-            unconfirmed: OrderedMap::new(),
-            orphans: OrderedMap::new(),
+            unserved: BTreeMap::new(),
+            unconfirmed: BTreeMap::new(),
+            orphans: BTreeMap::new(),
             outcomes: Vec::new(),
             needed_copies: 0,
             expire_at: None,

@@ -2,11 +2,11 @@
 //!
 //! After a change of the members, and once a minute, a *pass* checks all groups, a few at a time. Single groups can be planned besides.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
 use swimring_membership::Instant;
-use swimring_membership::ordered::{OrderedMap, OrderedSet};
 
 use crate::replica::stored::cells::Layout;
 
@@ -16,8 +16,8 @@ const ROUTINE_EVERY: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 pub(super) struct Checks {
     /// The planned checks. Each group has only its earliest: a check looks at all entries, and plans another one if any still needs it.
-    due: OrderedSet<(Instant, u16)>,
-    of_group: OrderedMap<u16, Instant>,
+    due: BTreeSet<(Instant, u16)>,
+    of_group: BTreeMap<u16, Instant>,
     /// The groups that the present pass has not reached yet.
     unchecked: Range<usize>,
     /// Whether the present pass has begun although the members have not changed.
@@ -28,8 +28,8 @@ pub(super) struct Checks {
 impl Checks {
     pub(super) fn new(layout: Layout) -> Self {
         Self {
-            due: OrderedSet::new(),
-            of_group: OrderedMap::new(),
+            due: BTreeSet::new(),
+            of_group: BTreeMap::new(),
             unchecked: layout.groups()..layout.groups(),
             is_routine: false,
             next_routine: Instant::ORIGIN,

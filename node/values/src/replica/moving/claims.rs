@@ -1,10 +1,10 @@
 //! How a node claims the arcs that it owns, and what it answers to the claims of others.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use smallvec::SmallVec;
-use swimring_membership::ordered::OrderedSet;
 use swimring_membership::{Instance, Instant, NodeId, codec};
 use swimring_ring::{KeyHash, Ring};
 
@@ -83,9 +83,9 @@ struct Claim<W> {
     /// The cells, as words. Empty: they have to be claimed again.
     cells: Vec<u64>,
     /// Who owned the cells before, and is asked first. `None`: it is not known.
-    last: Option<OrderedSet<NodeId>>,
+    last: Option<BTreeSet<NodeId>>,
     /// The next nodes of the ring, once they are needed because the last owners are gone or do not serve the cells.
-    next: Option<OrderedSet<NodeId>>,
+    next: Option<BTreeSet<NodeId>>,
     /// How many answers are still needed.
     unanswered: usize,
     waiting: Vec<W>,
@@ -423,7 +423,7 @@ impl<W> Moving<W> {
     }
 
     /// Stops serving what now belongs to these nodes, which have returned after a partition. They serve it already, and do not claim it.
-    pub(super) fn give_up_to(&mut self, stored: &mut Stored<W>, nodes: &OrderedSet<NodeId>) {
+    pub(super) fn give_up_to(&mut self, stored: &mut Stored<W>, nodes: &BTreeSet<NodeId>) {
         let Some(view) = &self.view else { return };
         if nodes.is_empty() {
             return;

@@ -1,9 +1,9 @@
 //! Before an owner repairs the copies of a group, it asks the holder which of them it has, stored or staged.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use swimring_membership::ordered::{OrderedMap, OrderedSet};
 use swimring_membership::{Instance, Instant, NodeId};
 
 use super::conflicts::Source;
@@ -38,30 +38,30 @@ pub(crate) struct Compared {
 #[derive(PartialEq, Debug, Serialize, Deserialize)]
 pub(crate) enum Finding {
     /// It has all other units.
-    Lacks(OrderedSet<Unit>),
+    Lacks(BTreeSet<Unit>),
     Pulls,
     /// Its disk is behind, or it has another ring.
     Later,
     /// Like `Lacks`, but it has no room to pull them. Since 0.1.7, and only for owners that share room.
     HasNoRoom {
-        lacked: OrderedSet<Unit>,
+        lacked: BTreeSet<Unit>,
         /// The units of single entries of which it has no version at all.
-        absent: OrderedSet<Unit>,
+        absent: BTreeSet<Unit>,
     },
 }
 
 /// How far an owner is with the comparisons of one holder.
 #[derive(Debug, Default)]
 pub(super) struct Comparisons {
-    pub(super) in_flight: OrderedSet<u16>,
+    pub(super) in_flight: BTreeSet<u16>,
     /// The groups whose repair can be sent.
-    pub(super) done: OrderedSet<u16>,
+    pub(super) done: BTreeSet<u16>,
     paused_until: Instant,
 }
 
 /// The groups that a holder pulls, or has pulled (`None`). The rest is then sent, or a busy group would never be done.
 #[derive(Debug, Default)]
-pub(super) struct PulledRepairs(OrderedMap<(NodeId, u16), Option<WantId>>);
+pub(super) struct PulledRepairs(BTreeMap<(NodeId, u16), Option<WantId>>);
 
 impl PulledRepairs {
     pub(super) fn note_arrival(&mut self, want: WantId) {
@@ -199,7 +199,7 @@ impl<W> Moving<W> {
         stored: &mut Stored<W>,
         sent: &Sent,
         entries: &ComparedEntries,
-        lacked: &OrderedSet<Unit>,
+        lacked: &BTreeSet<Unit>,
     ) {
         for (_, version) in entries.iter().filter(|(unit, _)| !lacked.contains(unit)) {
             self.note_confirmed(now, stored, *version, sent.peer);
@@ -217,7 +217,7 @@ impl<W> Moving<W> {
     ) -> Vec<u8> {
         let sender = self.sender(from, time).filter(|_| !self.transfers.disk.is_behind(now, stored));
         stored.clock.hear(now, time);
-        let groups: OrderedSet<u16> = manifests.iter().map(|manifest| manifest.scope.group).collect();
+        let groups: BTreeSet<u16> = manifests.iter().map(|manifest| manifest.scope.group).collect();
         self.requests.void_offers(|offered| groups.contains(&offered.group));
         self.pause_offers_if_busy(now, from.node, &manifests);
         let mut findings = Vec::new();
@@ -286,8 +286,8 @@ impl<W> Moving<W> {
             if comparison.lacked.is_empty() {
                 return comparison;
             }
-            let mut bytes: OrderedMap<Family, usize> = OrderedMap::new();
-            let mut torn = OrderedSet::new();
+            let mut bytes: BTreeMap<Family, usize> = BTreeMap::new();
+            let mut torn = BTreeSet::new();
             for staged in self.transfers.staging.group(scope.group).iter().filter(|staged| scope.covers(stored, staged))
             {
                 *bytes.entry(Family::of(staged)).or_default() += bytes_of(staged);

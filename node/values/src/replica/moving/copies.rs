@@ -1,11 +1,11 @@
 //! Copies of entries at other nodes: who should have them, and who waits for them.
 
 use std::cell::LazyCell;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use smallvec::SmallVec;
 use swimring_forwarder::wire::LANE_BODY_BYTES_MAX;
-use swimring_membership::ordered::{OrderedMap, OrderedSet};
 use swimring_membership::{Instance, Instant, NodeId};
 use swimring_ring::KeyHash;
 
@@ -20,8 +20,7 @@ use super::{MESSAGE_BYTES, Moving};
 use crate::replica::stored::budget::Level;
 use crate::replica::stored::encoding::{Item, bytes_of, encode};
 use crate::replica::stored::entries::{Base, COPIES_MAX, Entry, KeyValue, Merged, PeerId, Room};
-use crate::replica::stored::patch;
-use crate::replica::stored::{Access, FRAME_BYTES, Stored, VersionRef, WriteOptions};
+use crate::replica::stored::{Access, FRAME_BYTES, Stored, VersionRef, WriteOptions, patch};
 
 /// If a copy takes this much longer than two round trips, the next node gets one as well. So callers do not notice that a node has died.
 /// The second round trip is for repeating a lost packet.
@@ -235,7 +234,7 @@ impl<W> Moving<W> {
     pub(super) fn spread_pending(&mut self, now: Instant, stored: &mut Stored<W>) {
         let is_overdue = |pending: &Pending<W>| now.since(pending.sent) >= SPREAD_AFTER;
         // The changes at one key hash are late together. Otherwise a spare copy would have a receipt without its write.
-        let mut bytes: OrderedMap<KeyHash, usize> = OrderedMap::new();
+        let mut bytes: BTreeMap<KeyHash, usize> = BTreeMap::new();
         for key in self.awaited.pending.keys_where(is_overdue) {
             let pending = self.awaited.pending.get(&key).expect("it was just found");
             *bytes.entry(pending.key_hash).or_default() += self.bytes_to_holders(stored, pending);
@@ -444,7 +443,7 @@ impl<W> Moving<W> {
         for change in &followed {
             self.set_follows(stored, change, sent.peer, true);
         }
-        let keys = LazyCell::new(|| sent.entries.iter().map(|entry| entry.key).collect::<OrderedSet<u64>>());
+        let keys = LazyCell::new(|| sent.entries.iter().map(|entry| entry.key).collect::<BTreeSet<u64>>());
         self.requests.void_offers(move |offered| keys.contains(&offered.key));
         Some((sent, request))
     }
@@ -563,7 +562,7 @@ impl<W> Moving<W> {
         let mut lacks_room = false;
         stored.entries.prefetch(items.iter().map(|item| (KeyHash(item.place), item.key.0)));
         self.prefetch_holders(items.iter().map(Item::key_hash));
-        let mut refused_hashes = OrderedSet::new();
+        let mut refused_hashes = BTreeSet::new();
         // The sender may not know yet that this node gives up its keys. What it sends now has to move on.
         let me = self.config.me;
         let is_leaving =

@@ -4,10 +4,9 @@
 //! of a guess is its time divided by eight, which is lower than any real version. So the real value wins by the usual rule, also at
 //! nodes of earlier releases and in saved files, and of two guesses the later one wins. A guess becomes real once its gap has closed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use swimring_membership::Instant;
-use swimring_membership::ordered::OrderedSet;
 use swimring_ring::KeyHash;
 
 use super::Moving;
@@ -19,7 +18,7 @@ use crate::replica::stored::{Access, Basis, Stored, entity};
 #[derive(Debug, Default)]
 pub(super) struct Guesses {
     /// The groups that have guesses, and have to be checked when gaps close.
-    groups: OrderedSet<u16>,
+    groups: BTreeSet<u16>,
     /// The versions of the tombstones that guesses have replaced, by the number of their key, until all gaps have closed.
     replaced_tombstones: BTreeMap<u64, u64>,
 }

@@ -4,7 +4,6 @@ use std::hash::{BuildHasher, Hash};
 
 use foldhash::fast::FixedState;
 use hashbrown::hash_table::{Entry, HashTable};
-use swimring_membership::ordered::sort;
 
 /// The most slots that an empty table keeps.
 const KEPT_CAPACITY: usize = 256;
@@ -69,7 +68,7 @@ impl<K: Copy + Ord + Hash, V> LookupTable<K, V> {
     /// The keys of those values that are `wanted`, the lowest first.
     pub(super) fn keys_where(&self, wanted: impl Fn(&V) -> bool) -> Vec<K> {
         let mut keys: Vec<K> = self.0.iter().filter(|(_, value)| wanted(value)).map(|(key, _)| *key).collect();
-        sort(&mut keys);
+        keys.sort();
         keys
     }
 

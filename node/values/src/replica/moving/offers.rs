@@ -1,8 +1,8 @@
 //! Checks which entries are where they should be, and offers those of other owners to them.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use swimring_membership::ordered::{OrderedMap, OrderedSet};
 use swimring_membership::{Instance, Instant, NodeId};
 use swimring_ring::KeyHash;
 
@@ -72,8 +72,8 @@ impl<W> Moving<W> {
     pub(super) fn check(&mut self, now: Instant, stored: &mut Stored<W>, group: u16) {
         self.confirm_guesses(stored, group);
         let mut is_expected = false;
-        let mut repairs = OrderedSet::new();
-        let mut offers = OrderedSet::new();
+        let mut repairs = BTreeSet::new();
+        let mut offers = BTreeSet::new();
         let mut has_unable_owner = false;
         for entry in stored.entries.group(group.into()) {
             let key_hash = entry.key_hash();
@@ -184,12 +184,12 @@ impl<W> Moving<W> {
         let mut unreplicated = 0;
         let mut last_group = None;
         // The numbers of the keys in that group, by key hash and version.
-        let mut held: OrderedMap<(KeyHash, u64), u64> = OrderedMap::new();
-        let mut in_flight = OrderedSet::new();
+        let mut held: BTreeMap<(KeyHash, u64), u64> = BTreeMap::new();
+        let mut in_flight = BTreeSet::new();
         // The answer to a claim or a comparison may say that the process has an entry, after it was told to drop it.
         let claims = self.requests.in_flight().filter(|sent| sent.to == from.node).flat_map(|sent| &sent.claims);
         let compared = self.peers.get(&from.node).into_iter().flat_map(|peer| &peer.comparisons.in_flight);
-        let claimed: OrderedSet<u16> = claims.map(|asked| asked.group).chain(compared.copied()).collect();
+        let claimed: BTreeSet<u16> = claims.map(|asked| asked.group).chain(compared.copied()).collect();
         for (key_hash, version) in entries {
             let key_hash = KeyHash(*key_hash);
             let group = stored.group(key_hash);

@@ -1,9 +1,8 @@
 //! What this node still has to tell another process about entries, and what is in flight to it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use swimring_membership::ordered::{OrderedMap, OrderedSet};
 use swimring_membership::{Instance, Instant};
 
 use super::barrier::Stage;
@@ -74,7 +73,7 @@ pub(super) struct PeerClaims {
     unsent: GroupSet,
     urgent: GroupSet,
     /// Where to continue in groups that did not fit into one answer.
-    cursors: OrderedMap<u16, Cursor>,
+    cursors: BTreeMap<u16, Cursor>,
 }
 
 impl PeerClaims {
@@ -149,15 +148,15 @@ pub(super) struct Peer {
     /// Changes that it has to copy.
     pub(super) changes: Changes,
     /// The groups with entries that it should have and may not have.
-    pub(super) repairs: OrderedSet<u16>,
+    pub(super) repairs: BTreeSet<u16>,
     pub(super) comparisons: Comparisons,
     /// The numbers of the keys whose long values it lacks, and has no room for.
-    pub(super) unfitting: OrderedSet<u64>,
+    pub(super) unfitting: BTreeSet<u64>,
     pub(super) shortage: Shortage,
     /// The groups with entries that it owns, and that this node has to offer.
-    pub(super) offers: OrderedSet<u16>,
+    pub(super) offers: BTreeSet<u16>,
     /// The groups with entries that it has asked for after an offer, and may not have yet.
-    pub(super) wanted: OrderedSet<u16>,
+    pub(super) wanted: BTreeSet<u16>,
     /// The versions that it no longer needs here, and that stay only for their siblings, by key. Forgetting one costs a message.
     pub(super) unneeded: BTreeMap<u64, Unneeded>,
     /// How far it is with the barrier, and whether to ask it again.
@@ -195,17 +194,17 @@ impl Peer {
             takes_patches: false,
             has_transfers: false,
             shares_room: false,
-            unfitting: OrderedSet::new(),
+            unfitting: BTreeSet::new(),
             has_earlier_values: false,
             seniority: Seniority::Unknown,
             claims: PeerClaims::default(),
             groups_per_claim: 2_048,
             changes: Changes::default(),
-            repairs: OrderedSet::new(),
+            repairs: BTreeSet::new(),
             comparisons: Comparisons::default(),
             shortage: Shortage::default(),
-            offers: OrderedSet::new(),
-            wanted: OrderedSet::new(),
+            offers: BTreeSet::new(),
+            wanted: BTreeSet::new(),
             unneeded: BTreeMap::new(),
             stage: Stage::Busy,
             is_to_be_asked: false,

@@ -1,8 +1,8 @@
 //! The other processes that a store talks to: one for each present member.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Index;
 
-use swimring_membership::ordered::{OrderedMap, OrderedSet};
 use swimring_membership::{Instance, NodeId};
 
 use super::peer::Peer;
@@ -12,7 +12,7 @@ use crate::replica::stored::view::ClusterView;
 /// All iterators run in the order of the node ids.
 #[derive(Debug, Default)]
 pub(super) struct Peers {
-    by_node: OrderedMap<NodeId, Peer>,
+    by_node: BTreeMap<NodeId, Peer>,
     last_id: u32,
 }
 
@@ -20,9 +20,9 @@ impl Peers {
     /// Follows the other members of a new view, at this HLC time.
     ///
     /// Returns the new peers that are not joining. They have served keys already, as on the other side of a partition.
-    pub(super) fn observe(&mut self, view: &ClusterView, time: u64) -> OrderedSet<NodeId> {
+    pub(super) fn observe(&mut self, view: &ClusterView, time: u64) -> BTreeSet<NodeId> {
         self.by_node.retain(|_, peer| view.has_other(peer.process));
-        let mut returned = OrderedSet::new();
+        let mut returned = BTreeSet::new();
         for (node, other) in &view.others {
             let peer = self.by_node.entry(*node).or_insert_with(|| {
                 if !other.joins {
@@ -45,7 +45,7 @@ impl Peers {
 
     /// Entries still name the peers so far, so later ones get other ids.
     pub(super) fn emptied(self) -> Self {
-        Self { by_node: OrderedMap::new(), ..self }
+        Self { by_node: BTreeMap::new(), ..self }
     }
 
     pub(super) fn len(&self) -> usize {

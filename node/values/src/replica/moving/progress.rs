@@ -1,6 +1,6 @@
 //! What a store is still busy with.
 
-use swimring_membership::ordered::OrderedSet;
+use std::collections::BTreeSet;
 
 use super::Moving;
 use super::peer::{Kind, Peer};
@@ -56,7 +56,7 @@ impl<W> Moving<W> {
         let repairs = self.requests.in_flight().filter(|sent| sent.kind == Kind::Repair).flat_map(|sent| &sent.groups);
         let repairs =
             repairs.chain(self.peers.values().flat_map(|peer| &peer.repairs)).map(|group| usize::from(*group));
-        let groups: OrderedSet<usize> = repairs.chain(self.checks.unchecked()).collect();
+        let groups: BTreeSet<usize> = repairs.chain(self.checks.unchecked()).collect();
         let mut looked_at = 0;
         let mut missing = 0;
         for (done, group) in groups.iter().enumerate() {

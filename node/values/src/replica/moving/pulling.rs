@@ -1,9 +1,9 @@
 //! Answers to claims that name their entries by manifests. Such a claim stays in flight until the claimant has them all,
 //! so for all other rules its answer is only late.
 
-use swimring_membership::codec;
-use swimring_membership::ordered::OrderedMap;
-use swimring_membership::{Instance, Instant};
+use std::collections::BTreeMap;
+
+use swimring_membership::{Instance, Instant, codec};
 
 use super::Moving;
 use super::conflicts::Source;
@@ -38,8 +38,8 @@ pub(super) struct IncompleteAnswer {
 
 #[derive(Debug, Default)]
 pub(super) struct IncompleteAnswers {
-    by_request: OrderedMap<u64, IncompleteAnswer>,
-    request_of: OrderedMap<WantId, u64>,
+    by_request: BTreeMap<u64, IncompleteAnswer>,
+    request_of: BTreeMap<WantId, u64>,
 }
 
 impl<W> Moving<W> {
@@ -114,7 +114,7 @@ impl<W> Moving<W> {
         source: Source,
     ) -> Result<(), Full> {
         let mut outcome = Ok(());
-        let mut bytes_by_key_hash = OrderedMap::new();
+        let mut bytes_by_key_hash = BTreeMap::new();
         for Named { version, .. } in named {
             let Some(staged) = self.transfers.staging.take(*version).map(Entry::into_change) else {
                 if let Some(holder) = source.holder {

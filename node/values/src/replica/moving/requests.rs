@@ -1,9 +1,9 @@
 //! The requests of a replica to others: which one is next, and what follows from its answer.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
 use std::time::Duration;
 
-use swimring_membership::ordered::{OrderedMap, OrderedSet};
 use swimring_membership::{Backoff, Instance, Instant, NodeId};
 
 use super::claims::{AskedGroup, Seniority};
@@ -56,15 +56,15 @@ pub(super) struct Sent {
 /// The requests in flight, and the peers for which more may be due. What to send is noted at each [`Peer`](super::peer::Peer).
 #[derive(Debug, Default)]
 pub(super) struct Requests {
-    in_flight: OrderedMap<u64, Sent>,
+    in_flight: BTreeMap<u64, Sent>,
     last_id: u64,
     /// The peers for which a request may be ready.
-    ready: OrderedSet<NodeId>,
+    ready: BTreeSet<NodeId>,
     /// When peers become ready again after a failure.
-    retries: OrderedSet<(Instant, NodeId)>,
+    retries: BTreeSet<(Instant, NodeId)>,
     pub(super) window: Window,
     /// The peers that become ready, one at a time, while the window has a free slot.
-    held_back: OrderedSet<NodeId>,
+    held_back: BTreeSet<NodeId>,
     /// They take turns, from this one on.
     last_released: Option<NodeId>,
 }
@@ -100,9 +100,8 @@ impl Requests {
 
     /// The next peer that may be ready. Each node begins after its own id, so that not all ask the same peers first.
     fn next_ready(&mut self, me: NodeId) -> Option<NodeId> {
-        let next_of = |nodes: &OrderedSet<NodeId>, last| {
-            nodes.range((Excluded(last), Unbounded)).next().or(nodes.first()).copied()
-        };
+        let next_of =
+            |nodes: &BTreeSet<NodeId>, last| nodes.range((Excluded(last), Unbounded)).next().or(nodes.first()).copied();
         if self.ready.is_empty() && self.window.has_free_slot() {
             let released = next_of(&self.held_back, self.last_released.unwrap_or(me))?;
             self.last_released = Some(released);

@@ -3,9 +3,9 @@
 //! A transaction can span any siblings. If owner and holders are lost, the next owner serves whatever other nodes have.
 //! So these get and drop all siblings at once.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use swimring_membership::ordered::{OrderedMap, OrderedSet};
 use swimring_membership::{Instant, NodeId};
 use swimring_ring::KeyHash;
 
@@ -56,8 +56,8 @@ pub(super) fn siblings_of<'a>(
     candidates: impl Iterator<Item = &'a Entry>,
     room: usize,
 ) -> Vec<&'a Entry> {
-    let families: OrderedSet<Family> = sent.iter().copied().map(Family::of).collect();
-    let keys: OrderedSet<&[u8]> = sent.iter().map(|entry| entry.content().key()).collect();
+    let families: BTreeSet<Family> = sent.iter().copied().map(Family::of).collect();
+    let keys: BTreeSet<&[u8]> = sent.iter().map(|entry| entry.content().key()).collect();
     let mut siblings = Vec::new();
     let mut bytes = 0;
     for entry in candidates {
@@ -153,8 +153,8 @@ impl<W> Moving<W> {
 }
 
 /// For the family of each leaving entry: how many of its entries in the group do not leave.
-fn count_staying(group: &[Entry], leaving: impl Iterator<Item = Family>) -> OrderedMap<Family, isize> {
-    let mut counts = OrderedMap::new();
+fn count_staying(group: &[Entry], leaving: impl Iterator<Item = Family>) -> BTreeMap<Family, isize> {
+    let mut counts = BTreeMap::new();
     for family in leaving {
         *counts.entry(family).or_default() -= 1;
     }

@@ -3,9 +3,9 @@
 //! After a crash in a large cluster, almost every store has requests for almost every other one. If all were sent at once, the answers
 //! would come after the requests have timed out. So the slower answers are, the fewer peers are asked.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Instant, NodeId};
 use swimring_proto::response_times::ResponseTimes;
 
@@ -21,7 +21,7 @@ const ESTIMATE_LASTS: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Default)]
 pub(super) struct Window {
-    slots: OrderedMap<NodeId, Slot>,
+    slots: BTreeMap<NodeId, Slot>,
     /// How long an answer takes. Each has a weight of a quarter.
     typical: Duration,
     recent: ResponseTimes<NodeId>,

@@ -9,10 +9,10 @@
 
 mod reports;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use swimring_membership::ordered::{OrderedMap, OrderedSet};
 use swimring_membership::{Instance, Instant, NodeId};
 use swimring_proto::report::DeathImpact;
 use swimring_ring::{KeyHash, Ranking, Ring, RingMember};
@@ -72,9 +72,9 @@ pub(crate) enum Return {
 struct Outage {
     /// The last ring under which all values had their copies, and the later ones. Never empty.
     rings: Vec<Ranking>,
-    lost: OrderedMap<NodeId, Lost>,
+    lost: BTreeMap<NodeId, Lost>,
     /// Those of them whose replicas this store had refused.
-    without_replicas: OrderedSet<NodeId>,
+    without_replicas: BTreeSet<NodeId>,
     /// Whether the remaining values have their copies again. Until then, further losses add to this outage.
     is_over: bool,
     /// When it is given up.
@@ -84,7 +84,7 @@ struct Outage {
 /// A gap that has ended without its values.
 #[derive(Debug)]
 pub(super) struct EndedGap {
-    pub(super) members: OrderedMap<NodeId, Lost>,
+    pub(super) members: BTreeMap<NodeId, Lost>,
     /// Values with up to so many copies were in it.
     pub(super) copies_max: u8,
 }
@@ -95,7 +95,7 @@ pub(crate) struct Gaps {
     outages: Vec<Outage>,
     ended: Vec<EndedGap>,
     /// The owners whose replicas this store has refused since all values last had theirs.
-    refused: OrderedSet<NodeId>,
+    refused: BTreeSet<NodeId>,
     pub(crate) silent_seeds: SilentSeeds,
 }
 
@@ -152,7 +152,7 @@ impl Outage {
     /// `None` if no owner of keys is lost.
     fn toll(&self, now: Instant, copies: u8) -> Option<DeathImpact> {
         let all_owners = self.rings.iter().flat_map(owners).map(|owner| owner.id);
-        let dead: OrderedSet<NodeId> = all_owners.filter(|node| self.lost.contains_key(node)).collect();
+        let dead: BTreeSet<NodeId> = all_owners.filter(|node| self.lost.contains_key(node)).collect();
         let for_s = LASTS.saturating_sub(self.ends.since(now)).as_secs();
         (!dead.is_empty()).then(|| DeathImpact { dead: dead.len(), loses_values: self.covers_any(copies), for_s })
     }
@@ -174,7 +174,7 @@ fn owners(ring: &Ranking) -> impl Iterator<Item = &RingMember> {
 }
 
 fn count_zones(members: &[&RingMember]) -> usize {
-    members.iter().map(|member| &member.zone).collect::<OrderedSet<_>>().len()
+    members.iter().map(|member| &member.zone).collect::<BTreeSet<_>>().len()
 }
 
 impl Gaps {
@@ -199,7 +199,7 @@ impl Gaps {
     }
 
     /// The names of the members whose return would close the gaps of values with so many copies: all gaps, or that of one key hash.
-    pub(crate) fn awaited(&self, key_hash: Option<KeyHash>, copies: u8) -> OrderedSet<String> {
+    pub(crate) fn awaited(&self, key_hash: Option<KeyHash>, copies: u8) -> BTreeSet<String> {
         let is_open = |outage: &&Outage| {
             key_hash.map_or_else(|| outage.covers_any(copies), |key_hash| outage.covers(key_hash, copies))
         };
@@ -285,8 +285,8 @@ impl Gaps {
         if !is_added {
             self.outages.push(Outage {
                 rings: vec![ranking],
-                lost: OrderedMap::new(),
-                without_replicas: OrderedSet::new(),
+                lost: BTreeMap::new(),
+                without_replicas: BTreeSet::new(),
                 is_over: false,
                 ends: now,
             });
@@ -313,7 +313,7 @@ impl Gaps {
         self.refused.insert(owner)
     }
 
-    pub(super) fn continue_refusals(&mut self, owners: &OrderedSet<NodeId>) {
+    pub(super) fn continue_refusals(&mut self, owners: &BTreeSet<NodeId>) {
         self.refused.extend(owners.iter().copied());
         for outage in &mut self.outages {
             outage.without_replicas.extend(owners.iter().copied().filter(|owner| outage.lost.contains_key(owner)));
@@ -321,7 +321,7 @@ impl Gaps {
     }
 
     /// The present and the lost owners whose replicas this store lacks.
-    pub(super) fn refused_owners(&self) -> OrderedSet<NodeId> {
+    pub(super) fn refused_owners(&self) -> BTreeSet<NodeId> {
         let lost = self.outages.iter().flat_map(Outage::lost_without_replicas);
         self.refused.iter().copied().chain(lost).collect()
     }

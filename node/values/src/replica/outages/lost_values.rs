@@ -1,8 +1,8 @@
 //! The gaps that have ended without their values: the members came back empty, or were given up.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use swimring_membership::ordered::OrderedSet;
 use swimring_membership::{Instant, NodeId};
 use swimring_proto::member_report::LostValues;
 
@@ -55,7 +55,7 @@ impl RecentLosses {
     }
 
     /// The members of the next loss that is not logged yet.
-    pub(super) fn poll_unlogged(&mut self, copies: u8) -> Option<OrderedSet<String>> {
+    pub(super) fn poll_unlogged(&mut self, copies: u8) -> Option<BTreeSet<String>> {
         let loss = self.0.iter_mut().find(|loss| !loss.is_logged && copies <= loss.gap.copies_max)?;
         loss.is_logged = true;
         Some(loss.names().collect())

@@ -3,9 +3,9 @@
 //! A member that is down is soon removed from the view. A process that starts later has never seen it there, so stores also tell each
 //! other who is missing.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Instance, Instant, NodeId};
 
 use crate::replica::stored::entries::deletion_ends;
@@ -21,7 +21,7 @@ pub type Told = (Instance, u64);
 
 /// The missing processes, and until when tombstones are kept for them.
 #[derive(Debug, Default)]
-pub(crate) struct Missing(OrderedMap<NodeId, (Instance, Instant)>);
+pub(crate) struct Missing(BTreeMap<NodeId, (Instance, Instant)>);
 
 impl Missing {
     pub(super) fn observe(&mut self, now: Instant, view: &ClusterView) {

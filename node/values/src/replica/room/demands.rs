@@ -1,8 +1,8 @@
 //! The evictions that a full store asks of the owners of its replicas.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Instance, Instant};
 
 use crate::replica::stored::entries::Room;
@@ -14,7 +14,7 @@ const SPARED_FOR: Duration = Duration::from_millis(250);
 
 #[derive(Debug, Default)]
 pub(super) struct Demands {
-    by_owner: OrderedMap<Instance, Demand>,
+    by_owner: BTreeMap<Instance, Demand>,
     /// The sum of what is unsent or in flight.
     outstanding: Room,
 }

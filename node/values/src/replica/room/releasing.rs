@@ -5,9 +5,9 @@
 //! beginning. One round shows that the earlier tombstones have arrived. The next one shows that they are saved, and that
 //! the spare copies which were on their way are gone.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use swimring_membership::ordered::{OrderedMap, OrderedSet};
 use swimring_membership::{Instance, Instant, NodeId};
 
 use super::message::Request;
@@ -27,7 +27,7 @@ pub(super) struct Releasing {
     /// What becomes the horizon next.
     mark: Option<Mark>,
     /// The members that have gone and are not back, with the time until which their files may bring deleted values.
-    away: OrderedMap<NodeId, Instant>,
+    away: BTreeMap<NodeId, Instant>,
     round: Option<Round>,
     ask_at: Instant,
     /// When the last round that has ended began.
@@ -47,7 +47,7 @@ struct Mark {
 #[derive(Debug)]
 struct Round {
     began: u64,
-    awaited: OrderedSet<Instance>,
+    awaited: BTreeSet<Instance>,
 }
 
 impl Releasing {
@@ -96,8 +96,8 @@ impl<W> Replica<W> {
         let time = self.stored.time(now);
         let me = Instance { node: self.stored.config.me, life: self.stored.config.process_id };
         let others = self.stored.view.iter().flat_map(|view| view.others.values()).map(|other| other.process);
-        let members: OrderedSet<Instance> = others.chain([me]).collect();
-        let asked: OrderedSet<Instance> = self.housekeeping.requests.asked_for_horizon().chain([me]).collect();
+        let members: BTreeSet<Instance> = others.chain([me]).collect();
+        let asked: BTreeSet<Instance> = self.housekeeping.requests.asked_for_horizon().chain([me]).collect();
         let releasing = &mut self.housekeeping.releasing;
         releasing.ask_at = now + ASKED_EVERY.max(PAUSE_PER_MEMBER * members.len() as u32);
         let round = releasing.round.get_or_insert(Round { began: time, awaited: members });

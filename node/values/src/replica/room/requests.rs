@@ -1,9 +1,8 @@
 //! The requests about room that are yet to be sent, or in flight.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use swimring_membership::Instance;
-use swimring_membership::ordered::OrderedMap;
 
 use super::message::Request;
 use crate::replica::Outgoing;
@@ -19,7 +18,7 @@ pub(crate) fn has_sent(request: u64) -> bool {
 #[derive(Debug, Default)]
 pub(super) struct Requests {
     unsent: VecDeque<Outgoing>,
-    open: OrderedMap<u64, (Instance, Request)>,
+    open: BTreeMap<u64, (Instance, Request)>,
     last_id: u64,
 }
 

@@ -3,10 +3,11 @@
 //! A note is written as the removal of a key that cannot exist. So the files keep version 1 of the format, and 0.1.2 replays a note
 //! without any effect.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 use swimring_membership::NodeId;
 use swimring_membership::codec::{self, Slice};
-use swimring_membership::ordered::OrderedSet;
 
 use crate::replica::outages::Losses;
 use crate::replica::stored::durability::Seal;
@@ -28,7 +29,7 @@ pub(super) enum Note {
     /// Since 0.1.7. The log writes these.
     Repeats(RepeatedValue),
     /// Since 0.1.7. It completes the note of losses before it.
-    Refused(OrderedSet<NodeId>),
+    Refused(BTreeSet<NodeId>),
 }
 
 /// Precedes each checkpoint.

@@ -1,8 +1,8 @@
 //! Replays the files of one node. A block that is torn or damaged is skipped, and nothing else.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Instant, codec};
 use swimring_ring::KeyHash;
 
@@ -50,7 +50,7 @@ pub struct Reader {
     pub(crate) lineage: Lineage,
     pub(crate) has_patches: bool,
     /// By their numbers.
-    drafts: OrderedMap<u64, ReadDraft>,
+    drafts: BTreeMap<u64, ReadDraft>,
     now: Instant,
     time_of_day_ms: u64,
     allocate: fn(&[u8], &[u8]) -> KeyValue,
@@ -76,7 +76,7 @@ impl Reader {
             seal: None,
             lineage: Lineage::default(),
             has_patches: false,
-            drafts: OrderedMap::new(),
+            drafts: BTreeMap::new(),
             now,
             time_of_day_ms: time_of_day.as_millis() as u64,
             allocate,

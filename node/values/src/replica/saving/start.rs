@@ -3,10 +3,10 @@
 //! The node asks all members what they have. If one of them serves the values that the files belong to, the node joins it. Otherwise
 //! the whole cluster is starting, and waits for the members that the latest files name.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use swimring_membership::ordered::{OrderedMap, OrderedSet, sort};
 use swimring_membership::{Instant, Name, NodeId, codec};
 
 use super::notes::Moment;
@@ -149,7 +149,7 @@ pub(crate) struct Resumption {
     pub(super) downtime: Option<Downtime>,
     pub(super) losses: Losses,
     /// The members that the latest files name, and whose own files are not there, not whole or not current.
-    pub(crate) lacking: OrderedMap<NodeId, String>,
+    pub(crate) lacking: BTreeMap<NodeId, String>,
     /// See [`StartStatus::lists`].
     pub(crate) lists: Vec<(u64, ListDigests)>,
 }
@@ -337,7 +337,7 @@ impl Start {
     /// Whether the files name a member that this node has not met, and that the serving ones may see. This node would
     /// neither claim values from it, nor notice its loss.
     fn may_overlook_a_member(&self, round: &Round<'_>) -> bool {
-        let met: OrderedSet<&String> = round.answers.iter().map(|(name, _)| name).chain([&self.name]).collect();
+        let met: BTreeSet<&String> = round.answers.iter().map(|(name, _)| name).chain([&self.name]).collect();
         let has_met_all = round.needed().iter().all(|name| met.contains(name));
         let mut serving = round.others().filter(|status| status.serves() || status.is_earlier);
         !has_met_all && !serving.any(|status| round.agrees_with(status))
@@ -394,15 +394,15 @@ impl Start {
     }
 
     /// The members that the witnesses name, and that have no files which count.
-    fn without(&self, round: &Round<'_>, counts: impl Fn(&Saved) -> bool) -> OrderedMap<NodeId, String> {
-        let with: OrderedSet<&String> = round.files().filter(|saved| counts(saved)).map(|saved| &saved.node).collect();
-        let named: OrderedSet<&String> = round.witnesses().flat_map(|saved| &saved.checkpoint.members).collect();
+    fn without(&self, round: &Round<'_>, counts: impl Fn(&Saved) -> bool) -> BTreeMap<NodeId, String> {
+        let with: BTreeSet<&String> = round.files().filter(|saved| counts(saved)).map(|saved| &saved.node).collect();
+        let named: BTreeSet<&String> = round.witnesses().flat_map(|saved| &saved.checkpoint.members).collect();
         let without = named.into_iter().filter(|name| !with.contains(name));
         without.filter_map(|name| Some((self.id_of(name)?, name.clone()))).collect()
     }
 
     /// The outages that the witnesses have saved. The files of 0.1.2 do not say which member had which keys.
-    fn saved_outages(&self, round: &Round<'_>, lacking: &OrderedMap<NodeId, String>) -> Vec<OutageReport> {
+    fn saved_outages(&self, round: &Round<'_>, lacking: &BTreeMap<NodeId, String>) -> Vec<OutageReport> {
         if round.latest().is_some_and(|saved| saved.facts.losses.is_some() || round.has_better_witness_than(saved)) {
             let witnesses = round.witnesses().filter(|saved| !round.has_better_witness_than(saved));
             let losses = witnesses.filter_map(|saved| saved.facts.losses.as_ref());
@@ -415,7 +415,7 @@ impl Start {
     /// Waits for the processes of the needed members. A few are awaited only for a while.
     fn await_members(&mut self, now: Instant, round: &Round<'_>, resumption: &Resumption) -> Result<(), Awaited> {
         let answered = round.answers.iter().filter(|(_, status)| status.is_some()).map(|(name, _)| name);
-        let present: OrderedSet<&String> =
+        let present: BTreeSet<&String> =
             answered.chain(round.files().map(|saved| &saved.node)).chain([&self.name]).collect();
         let needed = round.needed();
         let absent: Vec<String> = needed.iter().filter(|name| !present.contains(name)).cloned().collect();
@@ -446,7 +446,7 @@ impl Start {
             return Ok(());
         }
         let mut names: Vec<String> = lacking.into_values().collect();
-        sort(&mut names);
+        names.sort();
         Err(Awaited::Nodes(names))
     }
 }

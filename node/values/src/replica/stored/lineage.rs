@@ -1,7 +1,8 @@
 //! Under epochs: what tells whether a node's files are its latest ones, and whether the cluster has gone on without them.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use serde::{Deserialize, Serialize};
-use swimring_membership::ordered::{OrderedMap, OrderedSet};
 use swimring_proto::epochs::Epoch;
 
 use super::durability::Step;
@@ -12,7 +13,7 @@ const SILENCES_MAX: usize = 1_024;
 const LISTS_MAX: usize = 64;
 
 /// A digest of the owners of each recent epoch.
-pub(crate) type ListDigests = OrderedMap<Epoch, u64>;
+pub(crate) type ListDigests = BTreeMap<Epoch, u64>;
 
 /// Files and messages have a whole lineage first, and then only its news.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -22,12 +23,12 @@ pub(crate) struct Lineage {
     /// Whether they only lost their positions then, with a reset that the voters have refused. No better files exist.
     pub(crate) has_undone_reset: bool,
     /// The last change in the files, for each process that has synced them.
-    pub(crate) files_end: OrderedMap<u64, Step>,
+    pub(crate) files_end: BTreeMap<u64, Step>,
     /// The last change that each process is known to have synced.
-    pub(crate) synced: OrderedMap<u64, Step>,
-    pub(crate) omissions: OrderedSet<Omission>,
+    pub(crate) synced: BTreeMap<u64, Step>,
+    pub(crate) omissions: BTreeSet<Omission>,
     /// Since the settled epoch.
-    pub(crate) silences: OrderedSet<Silence>,
+    pub(crate) silences: BTreeSet<Silence>,
     /// Of two for one epoch, stores that have met keep the higher one.
     pub(crate) lists: ListDigests,
 }
@@ -105,7 +106,7 @@ impl Lineage {
 }
 
 /// Returns the numbers that are new or higher.
-fn raise(known: &mut OrderedMap<u64, u64>, heard: &OrderedMap<u64, u64>) -> OrderedMap<u64, u64> {
+fn raise(known: &mut BTreeMap<u64, u64>, heard: &BTreeMap<u64, u64>) -> BTreeMap<u64, u64> {
     let mut news = heard.clone();
     news.retain(|key, number| known.get(key).is_none_or(|known| *known < *number));
     known.extend(&news);
@@ -113,7 +114,7 @@ fn raise(known: &mut OrderedMap<u64, u64>, heard: &OrderedMap<u64, u64>) -> Orde
 }
 
 /// Returns those that are new, and not beyond the limit.
-fn add_latest<T: Clone + Ord>(known: &mut OrderedSet<T>, heard: &OrderedSet<T>, limit: usize) -> OrderedSet<T> {
+fn add_latest<T: Clone + Ord>(known: &mut BTreeSet<T>, heard: &BTreeSet<T>, limit: usize) -> BTreeSet<T> {
     let mut news = heard - &*known;
     known.extend(news.iter().cloned());
     while known.len() > limit

@@ -1,7 +1,8 @@
 //! Under epochs: how far a store is in the history of each arc that it has, and the notes that tell its files.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
-use swimring_membership::ordered::OrderedMap;
 use swimring_proto::epochs::Epoch;
 use swimring_ring::KeyHash;
 
@@ -90,12 +91,12 @@ pub(crate) struct Positions {
     /// The bundles of a group have no arc in common.
     groups: Box<[Vec<Bundle>]>,
     /// By group: the arcs without a position that have some entries from a transfer. The files have the same ones.
-    partial: OrderedMap<u16, Arcs>,
+    partial: BTreeMap<u16, Arcs>,
 }
 
 impl Positions {
     pub(crate) fn new(scheme: Scheme) -> Self {
-        Self { scheme, groups: vec![Vec::new(); GROUPS.into()].into(), partial: OrderedMap::new() }
+        Self { scheme, groups: vec![Vec::new(); GROUPS.into()].into(), partial: BTreeMap::new() }
     }
 
     pub(crate) fn arc_of(&self, key_hash: KeyHash) -> ArcId {

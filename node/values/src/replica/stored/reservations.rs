@@ -2,7 +2,8 @@
 //!
 //! A reservation only ensures progress. Its holder still checks versions, because merges, imports and evictions ignore it.
 
-use swimring_membership::ordered::OrderedMap;
+use std::collections::BTreeMap;
+
 use swimring_ring::KeyHash;
 
 use super::Stored;
@@ -10,12 +11,12 @@ use super::Stored;
 #[derive(Debug)]
 pub(crate) struct Reservations<W> {
     /// Has an entry for each reserved key hash.
-    waiting: OrderedMap<KeyHash, Vec<W>>,
+    waiting: BTreeMap<KeyHash, Vec<W>>,
 }
 
 impl<W> Default for Reservations<W> {
     fn default() -> Self {
-        Self { waiting: OrderedMap::new() }
+        Self { waiting: BTreeMap::new() }
     }
 }
 

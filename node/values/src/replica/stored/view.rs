@@ -1,10 +1,9 @@
 //! What a store has to know of the cluster: a part of the node's view.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Formats, Founding, Instance, Instant, Name, NodeId, Phase, Record, State, StopStage};
 use swimring_proto::epochs::{List, Lists};
 use swimring_proto::view::View;
@@ -20,7 +19,7 @@ pub(crate) struct ClusterView {
     pub(crate) owned: Arc<Cells>,
     /// This node, while it is in service.
     pub(crate) own: Option<PresentMember>,
-    pub(crate) others: OrderedMap<NodeId, PresentMember>,
+    pub(crate) others: BTreeMap<NodeId, PresentMember>,
     /// The processes of members that are down or ejected. They may come back with outdated entries.
     pub(crate) down: Vec<Instance>,
     /// Those of them that are ejected, and still gossip.
@@ -121,7 +120,7 @@ impl ClusterView {
         let owned = owned.map_or_else(|| Arc::new(Cells::owned(layout, &ring, me)), Arc::clone);
         let own_formats = view.member(me).map_or(Formats::OWN, |own| own.record.formats());
         let present = view.members().filter(|member| member.is_in_service());
-        let mut others: OrderedMap<_, _> =
+        let mut others: BTreeMap<_, _> =
             present.map(|member| (member.record.id(), PresentMember::of(&member.record, own_formats))).collect();
         let own = others.remove(&me);
         let is_ejected = view.member(me).is_some_and(|own| own.record.is_ejected());

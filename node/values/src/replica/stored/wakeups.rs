@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use swimring_membership::Instant;
-use swimring_membership::ordered::OrderedMap;
 use swimring_ring::KeyHash;
 
 use super::entries::Entry;
@@ -27,10 +26,10 @@ pub(crate) struct Wakeups<W> {
     due_of: BTreeMap<u64, u64>,
     /// Waits for a timer that is earlier than all others.
     runner: Option<W>,
-    watchers: OrderedMap<WatcherId, W>,
+    watchers: BTreeMap<WatcherId, W>,
     watchers_so_far: u64,
     /// Watchers of single keys, by key hash and the number of the key.
-    key_watchers: OrderedMap<(KeyHash, u64), W>,
+    key_watchers: BTreeMap<(KeyHash, u64), W>,
 }
 
 impl<W> Default for Wakeups<W> {
@@ -39,9 +38,9 @@ impl<W> Default for Wakeups<W> {
             due: BTreeSet::new(),
             due_of: BTreeMap::new(),
             runner: None,
-            watchers: OrderedMap::new(),
+            watchers: BTreeMap::new(),
             watchers_so_far: 0,
-            key_watchers: OrderedMap::new(),
+            key_watchers: BTreeMap::new(),
         }
     }
 }
@@ -142,7 +141,7 @@ impl<W> Stored<W> {
     }
 }
 
-fn release_at<W>(key_hash: KeyHash, watchers: &mut OrderedMap<(KeyHash, u64), W>, released: &mut Vec<W>) {
+fn release_at<W>(key_hash: KeyHash, watchers: &mut BTreeMap<(KeyHash, u64), W>, released: &mut Vec<W>) {
     while !watchers.is_empty()
         && let Some((&id, _)) = watchers.range((key_hash, 0)..=(key_hash, u64::MAX)).next()
     {

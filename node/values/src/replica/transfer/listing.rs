@@ -3,7 +3,8 @@
 //! Each owner lists its own entries for a joiner. A leaver lists all that it has. For the entries that it does not own, it
 //! refers its successors to the owner, so that several links share the transfer.
 
-use swimring_membership::ordered::OrderedMap;
+use std::collections::BTreeMap;
+
 use swimring_membership::{Instance, Instant, NodeId};
 use swimring_ring::{Ranking, RingMember};
 
@@ -44,8 +45,8 @@ pub(super) struct Question {
 }
 
 /// The cells of a group that each node gains.
-pub(super) type Receivers = OrderedMap<NodeId, CellsBySupplier>;
-type CellsBySupplier = OrderedMap<NodeId, Arcs>;
+pub(super) type Receivers = BTreeMap<NodeId, CellsBySupplier>;
+type CellsBySupplier = BTreeMap<NodeId, Arcs>;
 
 /// The placement before and after a change.
 struct Forecast<'a> {

@@ -1,10 +1,10 @@
 //! Names the entries of some cells by fingerprints, so that another store can tell which of them it lacks.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::Hasher;
 
 use serde::{Deserialize, Serialize};
 use siphasher::sip::SipHasher13;
-use swimring_membership::ordered::{OrderedMap, OrderedSet};
 
 use super::{Staging, Transfers};
 use crate::replica::stored::arcs::Arcs;
@@ -46,7 +46,7 @@ pub(crate) struct Scope {
 pub(crate) struct Manifest {
     pub(crate) scope: Scope,
     /// The sum of the fingerprints in each unit that has entries.
-    pub(crate) units: OrderedMap<Unit, u64>,
+    pub(crate) units: BTreeMap<Unit, u64>,
     /// The sum over all values. Each store drops its tombstones at its own time.
     pub(super) checksum: u64,
     /// Of the entries.
@@ -64,14 +64,14 @@ pub(crate) struct Named {
 pub(crate) struct Comparison {
     /// The entries of the equal units, stored or staged.
     pub(crate) matched: Vec<Named>,
-    pub(crate) lacked: OrderedSet<Unit>,
+    pub(crate) lacked: BTreeSet<Unit>,
     pub(super) outdated: Outdated,
     /// An estimate.
     pub(crate) lacked_bytes: usize,
 }
 
 /// The versions that a receiver has of large values, by the hashes of their keys.
-pub(super) type Outdated = OrderedMap<u64, Base>;
+pub(super) type Outdated = BTreeMap<u64, Base>;
 
 /// The same at all stores and in all releases.
 pub(super) fn hash_of_key(entry: &Entry) -> u64 {
@@ -124,12 +124,12 @@ impl Scope {
 /// Adds up the fingerprints of each unit.
 struct Sums {
     buckets: Vec<u64>,
-    large: OrderedMap<u64, u64>,
+    large: BTreeMap<u64, u64>,
 }
 
 impl Sums {
     fn new(scope: &Scope) -> Self {
-        Self { buckets: vec![0; scope.buckets.into()], large: OrderedMap::new() }
+        Self { buckets: vec![0; scope.buckets.into()], large: BTreeMap::new() }
     }
 
     fn of(&mut self, unit: Unit) -> &mut u64 {
@@ -145,7 +145,7 @@ impl Sums {
         *sum = sum.wrapping_add(fingerprint);
     }
 
-    fn into_units(self) -> OrderedMap<Unit, u64> {
+    fn into_units(self) -> BTreeMap<Unit, u64> {
         let buckets = self.buckets.into_iter().zip(0..).map(|(sum, number)| (Unit::Bucket(number), sum));
         let large = self.large.into_iter().map(|(hash, sum)| (Unit::Large(hash), sum));
         buckets.chain(large).filter(|(_, sum)| *sum != 0).collect()
@@ -178,8 +178,8 @@ impl Transfers {
 
 impl Manifest {
     /// The units of single entries whose keys a store does not have.
-    pub(crate) fn absent_values<W>(&self, stored: &Stored<W>) -> OrderedSet<Unit> {
-        let held: OrderedSet<u64> = self.scope.entries(stored).map(hash_of_key).collect();
+    pub(crate) fn absent_values<W>(&self, stored: &Stored<W>) -> BTreeSet<Unit> {
+        let held: BTreeSet<u64> = self.scope.entries(stored).map(hash_of_key).collect();
         self.units.keys().copied().filter(|unit| matches!(unit, Unit::Large(hash) if !held.contains(hash))).collect()
     }
 

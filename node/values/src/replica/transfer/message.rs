@@ -1,9 +1,10 @@
 //! The requests of transfers, and their answers. They go only to members with `Formats::TRANSFERS`.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 use swimring_membership::NodeId;
 use swimring_membership::codec::Slice;
-use swimring_membership::ordered::OrderedSet;
 
 use super::manifest::{Manifest, Outdated, Scope, Unit};
 use crate::replica::stored::encoding::{Item, decode, encode};
@@ -46,7 +47,7 @@ pub(super) struct PieceRequest {
     pub(super) number: u32,
     pub(super) bytes_max: usize,
     /// Only for the first piece.
-    pub(super) wanted: Vec<(Scope, OrderedSet<Unit>)>,
+    pub(super) wanted: Vec<(Scope, BTreeSet<Unit>)>,
     pub(super) outdated: Outdated,
 }
 

@@ -2,9 +2,9 @@
 //!
 //! Clients keep writing meanwhile. So a long pass is followed by another one, for as long as each pulls much less.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use swimring_membership::ordered::{OrderedMap, OrderedSet};
 use swimring_membership::{Instance, Instant, NodeId};
 use swimring_ring::RingMember;
 
@@ -26,7 +26,7 @@ const STALL_MAX: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Default)]
 pub(super) struct Scans {
-    all: OrderedMap<Instance, Scan>,
+    all: BTreeMap<Instance, Scan>,
     /// The owners that shut down.
     leavers: Vec<NodeId>,
 }
@@ -37,7 +37,7 @@ struct Scan {
     /// `None`: the pass has listed all groups.
     next_group: Option<u16>,
     /// The processes that it pulls from: the source, and those to which the source has referred it.
-    suppliers: OrderedSet<Instance>,
+    suppliers: BTreeSet<Instance>,
     is_asking: bool,
     is_done: bool,
     /// Whether this pass has begun with another forecast.
@@ -210,7 +210,7 @@ impl Scan {
         Self {
             change,
             next_group: Some(0),
-            suppliers: OrderedSet::new(),
+            suppliers: BTreeSet::new(),
             is_asking: false,
             is_done: false,
             is_outdated: false,

@@ -2,10 +2,9 @@
 //!
 //! What calls wait for comes first, in their order. The rest gets as much of a link as builds no queue there.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use swimring_membership::ordered::{OrderedMap, OrderedSet, sort_by_key};
 use swimring_membership::{Instance, Instant, codec};
 
 use super::Transfers;
@@ -62,7 +61,7 @@ struct Want {
     id: WantId,
     scope: Scope,
     checksum: u64,
-    lacked: OrderedSet<Unit>,
+    lacked: BTreeSet<Unit>,
     outdated: Outdated,
     lacked_bytes: usize,
     entries: Vec<Named>,
@@ -72,7 +71,7 @@ struct Want {
 pub(super) struct Pull {
     id: u64,
     /// By group.
-    wants: OrderedMap<u16, Want>,
+    wants: BTreeMap<u16, Want>,
     priority: Priority,
     next_piece: u32,
     piece_bytes: usize,
@@ -101,7 +100,7 @@ struct Source {
 
 #[derive(Debug, Default)]
 pub(super) struct Pulls {
-    sources: OrderedMap<Instance, Source>,
+    sources: BTreeMap<Instance, Source>,
     arrivals: VecDeque<Arrival>,
 }
 
@@ -293,7 +292,7 @@ impl Pulls {
         }
         // Sources take turns. A prefill would give up on one that has to wait until the others are done.
         let mut sources = Vec::from_iter(self.sources.iter_mut().filter(|(_, source)| source.has_work()));
-        sort_by_key(&mut sources, |(_, source)| source.asked_at);
+        sources.sort_by_key(|(_, source)| source.asked_at);
         sources.into_iter().find_map(|(process, source)| Some((*process, source.poll_pull(now, allows_bulk)?)))
     }
 
@@ -398,7 +397,7 @@ impl Source {
         let piece_bytes = self.piece_bytes;
         let queue = self.queue(priority);
         let id = queue.front()?.id.0;
-        let mut wants = OrderedMap::new();
+        let mut wants = BTreeMap::new();
         let mut bytes = 0;
         let mut units = 0;
         while let Some(want) = queue.pop_front() {

@@ -1,11 +1,10 @@
 //! The sender's side of pulls: which entries each one still gets. An entry is read when its piece is asked for.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
 use swimring_membership::codec::{self, Slice};
-use swimring_membership::ordered::{OrderedMap, OrderedSet};
 use swimring_membership::{Instance, Instant};
 
 use super::Transfers;
@@ -22,7 +21,7 @@ const KEPT_FOR: Duration = Duration::from_secs(20);
 #[derive(Debug, Default)]
 pub(super) struct Shipments {
     /// By the receiver and the id of its pull.
-    open: OrderedMap<(Instance, u64), Shipment>,
+    open: BTreeMap<(Instance, u64), Shipment>,
     pub(super) revision: u64,
 }
 
@@ -81,7 +80,7 @@ impl Shipments {
         Some(answer)
     }
 
-    fn begin<W>(&self, stored: &Stored<W>, wanted: &[(Scope, OrderedSet<Unit>)]) -> Option<Shipment> {
+    fn begin<W>(&self, stored: &Stored<W>, wanted: &[(Scope, BTreeSet<Unit>)]) -> Option<Shipment> {
         let mut shipment = Shipment::default();
         for (scope, units) in wanted {
             let is_void = scope.revision != self.revision && scope.revision != ANY_REVISION;

@@ -1,8 +1,8 @@
 //! How a node that is about to stop lets the other owners prefill, and learns when they have.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Instance, Instant, NodeId};
 
 use super::listing::Receivers;
@@ -17,9 +17,9 @@ const PAUSE_PER_OWNER: Duration = Duration::from_millis(2);
 
 #[derive(Debug, Default)]
 pub(super) struct Successors {
-    owners: OrderedMap<Instance, Successor>,
+    owners: BTreeMap<Instance, Successor>,
     /// By group. Otherwise this node would rank all its keys again for each owner.
-    pub(super) receivers: OrderedMap<u16, Receivers>,
+    pub(super) receivers: BTreeMap<u16, Receivers>,
     /// The further leavers with which `receivers` reckons.
     pub(super) leavers: Vec<NodeId>,
 }

@@ -112,7 +112,7 @@ fn a_pull_ends_with_exactly_the_entries_of_the_source_whatever_the_receiver_had(
         receiver.pull(&mut source);
         let arrival = receiver.transfers.poll_arrival().unwrap();
         assert!(arrival.is_exact, "seed {seed}");
-        let got = OrderedMap::from_iter(arrival.entries.unwrap().iter().map(|named| receiver.value(named)));
+        let got = BTreeMap::from_iter(arrival.entries.unwrap().iter().map(|named| receiver.value(named)));
         let sent = source.stored.entries.group(0).iter().map(|entry| (entry.content().key(), entry.content().value()));
         assert!(got == sent.collect(), "seed {seed}");
     }

@@ -2,10 +2,10 @@
 //!
 //! A *set* consists of hard links to all files at one moment. So it takes no time, and no space until the next rewrite.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 
-use swimring_membership::ordered::{OrderedMap, sort};
 use swimring_proto::report::SetAside;
 
 use super::Files;
@@ -55,10 +55,10 @@ impl Files {
         Ok(sets)
     }
 
-    fn sets_aside(&self) -> io::Result<OrderedMap<u64, SetAside>> {
+    fn sets_aside(&self) -> io::Result<BTreeMap<u64, SetAside>> {
         let mut names = self.directory.list()?;
-        sort(&mut names);
-        let mut sets: OrderedMap<u64, SetAside> = OrderedMap::new();
+        names.sort();
+        let mut sets: BTreeMap<u64, SetAside> = BTreeMap::new();
         for name in names {
             let Some(number) = set_of(&name) else { continue };
             let set = sets.entry(number).or_default();

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use swimring_membership::Instant;
-use swimring_membership::ordered::sort;
 use swimring_runtime::os::system::{SaveDirectory, System};
 
 use super::aside::set_of;
@@ -50,7 +49,7 @@ impl Files {
     ) -> io::Result<(Self, Vec<Series>)> {
         let listed = directory.list()?;
         let mut names: Vec<FileName> = listed.iter().filter_map(|name| FileName::parse(name)).collect();
-        sort(&mut names);
+        names.sort();
         let numbers = names.iter().map(|name| name.number).chain(listed.iter().filter_map(|name| set_of(name)));
         let mut files = Self {
             directory,

@@ -1,9 +1,9 @@
 //! A node's requests to start tasks under one plan. It asks each member for each key, until that member runs only its own keys.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use swimring_membership::ordered::{OrderedMap, OrderedSet};
 use swimring_membership::{Instant, NodeId};
 use swimring_ring::KeyHash;
 
@@ -44,13 +44,13 @@ pub(super) struct Claim {
     number: u64,
     plan: u128,
     /// The members that may still run keys of this node.
-    holdouts: OrderedMap<NodeId, Holdout>,
+    holdouts: BTreeMap<NodeId, Holdout>,
 }
 
 #[derive(Debug, Default)]
 struct Holdout {
     /// The wanted keys that the member may run.
-    keys: OrderedSet<TaskKey>,
+    keys: BTreeSet<TaskKey>,
     /// Whether this node waits for all its tasks to end.
     is_awaited: bool,
     is_asked: bool,

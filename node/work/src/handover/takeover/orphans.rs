@@ -2,9 +2,9 @@
 //!
 //! A killed node is removed much sooner than that. The next owner therefore waits for the rest of the lease.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use swimring_membership::ordered::OrderedMap;
 use swimring_membership::{Instance, Instant, NodeId, State};
 use swimring_proto::view::View;
 
@@ -14,7 +14,7 @@ const KILLED_WITHIN: Duration = Duration::from_millis(300);
 #[derive(Debug, Default)]
 pub(super) struct Orphans {
     /// The peers that list the work, and since when each has been suspected.
-    peers: OrderedMap<Instance, Option<Instant>>,
+    peers: BTreeMap<Instance, Option<Instant>>,
     /// Their lifetime in the last view. It shrinks with the cluster.
     lifetime: Duration,
 }

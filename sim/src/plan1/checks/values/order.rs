@@ -1,17 +1,17 @@
 //! The order of all writes of a key, as callers see it.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
 use swimring_membership::Instant;
-use swimring_membership::ordered::OrderedMap;
 
 /// Writes that are closer together count as simultaneous: the clocks of two sides of a partition drift apart.
 pub(super) const SIMULTANEOUS: Duration = Duration::from_secs(2);
 
 /// The writes of each key: when they were acknowledged, and the highest version until then.
 #[derive(Debug, Default)]
-pub(super) struct WriteOrder(OrderedMap<usize, Vec<(Instant, u64)>>);
+pub(super) struct WriteOrder(BTreeMap<usize, Vec<(Instant, u64)>>);
 
 impl WriteOrder {
     /// Notes a write. Returns what is wrong if an earlier write has a higher version, and would win against it.

@@ -4,8 +4,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use swimring_membership::ordered::OrderedMap;
-
 /// Number of lanes of a connection: long-lived streams that deliver frames in order.
 pub(crate) const LANES: usize = 2;
 /// Bytes of frame data in a packet, before path MTU discovery has found a larger size.
@@ -54,7 +52,7 @@ struct Lane {
     /// The number of the next frame to deliver.
     delivered: u32,
     /// Complete frames that wait for an earlier one.
-    early: OrderedMap<u32, Arc<[u8]>>,
+    early: BTreeMap<u32, Arc<[u8]>>,
 }
 
 impl Lane {

@@ -1,12 +1,12 @@
 //! Carries the encrypted datagrams of whole nodes over the simulated network.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use swimring::proto::hello::Class;
 use swimring::test_kit::driven::Datagram;
 use swimring_membership::Instant;
-use swimring_membership::ordered::OrderedMap;
 
 use crate::plan::Carried;
 use crate::world::host::{GOSSIP_PORT, Input};
@@ -20,7 +20,7 @@ const MTU: usize = 1_500;
 const HANDSHAKE_GAP: Duration = Duration::from_secs(2);
 
 /// What a router or a firewall in front of a process knows of each remote socket.
-pub(super) type Peers = OrderedMap<SocketAddr, Peer>;
+pub(super) type Peers = BTreeMap<SocketAddr, Peer>;
 
 #[derive(Debug, Default)]
 pub(super) struct Peer {

@@ -7,7 +7,6 @@ use opentelemetry::baggage::{Baggage, KeyValueMetadata};
 use opentelemetry::trace::TraceState;
 use serde::{Deserialize, Serialize};
 use swimring_forwarder::wire::CONTEXT_BYTES_MAX;
-use swimring_membership::ordered::sort_by_key;
 
 use super::TRACEPARENT_BYTES;
 
@@ -33,7 +32,7 @@ impl Appendix {
         for (key, (value, metadata)) in baggage {
             items.push(Item(key.to_string(), value.to_string(), metadata.to_string()));
         }
-        sort_by_key(&mut items, |Item(key, value, metadata)| (key.len() + value.len() + metadata.len(), key.clone()));
+        items.sort_by_key(|Item(key, value, metadata)| (key.len() + value.len() + metadata.len(), key.clone()));
         Self { tracestate, baggage: items }
     }
 

@@ -1,6 +1,7 @@
 //! Which peers a claim has to ask: the last owners, then the next nodes of the ring, and only then all.
 
-use swimring_membership::ordered::OrderedSet;
+use std::collections::BTreeSet;
+
 use swimring_membership::{Instant, NodeId};
 use swimring_ring::{KeyHash, Ring, ZonedOwner};
 
@@ -36,7 +37,7 @@ fn has_only_grown(before: &Ring, now: &Ring) -> bool {
 }
 
 fn count_zones(ring: &Ring) -> usize {
-    ring.members().iter().map(|member| &member.zone).collect::<OrderedSet<_>>().len()
+    ring.members().iter().map(|member| &member.zone).collect::<BTreeSet<_>>().len()
 }
 
 impl<W> Moving<W> {
@@ -100,20 +101,20 @@ impl<W> Moving<W> {
         are_enough.then_some(of_next)
     }
 
-    fn unheard_among(&self, nodes: &OrderedSet<NodeId>, group: u16) -> Vec<NodeId> {
+    fn unheard_among(&self, nodes: &BTreeSet<NodeId>, group: u16) -> Vec<NodeId> {
         let has_to_answer = |node: &NodeId| self.peers.get(node).is_some_and(|peer| peer.has_to_answer(group));
         nodes.iter().copied().filter(has_to_answer).collect()
     }
 
     /// The next nodes of the ring for the cells of a claim, and all that own no keys: they may just have given them up.
-    fn possible_holders(&self, group: u16, claim: &Claim<W>) -> OrderedSet<NodeId> {
+    fn possible_holders(&self, group: u16, claim: &Claim<W>) -> BTreeSet<NodeId> {
         let mut holders = self.first_owners(group, claim, NEXT_MAX + self.peers.count_unable());
         holders.extend(self.peers_without_keys());
         holders
     }
 
     /// The nodes that may have owned the cells of a claim before its last owners. A draining one may have, between two views of this node.
-    fn earlier_owners(&self, group: u16, claim: &Claim<W>) -> OrderedSet<NodeId> {
+    fn earlier_owners(&self, group: u16, claim: &Claim<W>) -> BTreeSet<NodeId> {
         let mut owners = self.first_owners(group, claim, EARLIER_MAX);
         owners.extend(self.peers_without_keys().filter(|node| !self.peers[node].joins));
         owners
@@ -125,11 +126,11 @@ impl<W> Moving<W> {
     }
 
     /// At least the first `count` nodes of the ring for each cell of a claim.
-    fn first_owners(&self, group: u16, claim: &Claim<W>, count: usize) -> OrderedSet<NodeId> {
-        let Some(view) = &self.view else { return OrderedSet::new() };
+    fn first_owners(&self, group: u16, claim: &Claim<W>, count: usize) -> BTreeSet<NodeId> {
+        let Some(view) = &self.view else { return BTreeSet::new() };
         // The first owner of each zone comes before all others.
         let zones = count_zones(&view.ring);
-        let mut owners = OrderedSet::new();
+        let mut owners = BTreeSet::new();
         for key_hash in self.arcs_of(group, claim, &view.ring) {
             if owners.len() >= view.ring.members().len() {
                 break;

@@ -1,9 +1,9 @@
 //! Outages as they are told to other stores and saved in files.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use swimring_membership::ordered::{OrderedMap, OrderedSet};
 use swimring_membership::{Instance, Instant, NodeId};
 use swimring_ring::{Ranking, Ring, RingMember};
 
@@ -13,7 +13,7 @@ use super::{Gaps, LASTS, Lost, Outage, RINGS_MAX, has_gap, owners};
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct OutageReport {
     pub(super) rings: Vec<Vec<ReportedMember>>,
-    lost: OrderedMap<NodeId, Lost>,
+    lost: BTreeMap<NodeId, Lost>,
     is_over: bool,
     /// A duration, because clocks differ.
     ends_in_s: u64,
@@ -23,7 +23,7 @@ impl OutageReport {
     /// An ongoing outage under a ring of only these members. Once they are lost, it covers all keys.
     pub(crate) fn of_unknown_ring(members: impl Iterator<Item = NodeId>) -> Self {
         let ring = members.map(ReportedMember::unknown).collect();
-        Self { rings: vec![ring], lost: OrderedMap::new(), is_over: false, ends_in_s: 0 }
+        Self { rings: vec![ring], lost: BTreeMap::new(), is_over: false, ends_in_s: 0 }
     }
 
     /// The loss of a member that may have any key, and of which only the id is known.
@@ -164,7 +164,7 @@ impl Gaps {
             rings.retain(|ring| owners(ring).next().is_some());
             let ends = now + Duration::from_secs(ends_in_s).min(LASTS);
             if !rings.is_empty() {
-                self.add(Outage { rings, lost, without_replicas: OrderedSet::new(), is_over, ends });
+                self.add(Outage { rings, lost, without_replicas: BTreeSet::new(), is_over, ends });
             }
         }
     }

@@ -2,11 +2,11 @@
 //!
 //! The pieces form a *draft*. That counts for nothing until a last record makes it the value of its key.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use swimring_membership::codec::{Blob, Slice};
-use swimring_membership::ordered::OrderedSet;
 use swimring_ring::KeyHash;
 
 use super::{Log, NOTE_PREFIX, Record, item};
@@ -32,7 +32,7 @@ pub(super) struct Generation {
     /// Each draft in them holds a clone.
     token: Arc<()>,
     /// Two versions may come from one draft, and only the first can finish it.
-    unfinished: OrderedSet<u64>,
+    unfinished: BTreeSet<u64>,
 }
 
 #[derive(Clone, Debug)]
