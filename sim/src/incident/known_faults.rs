@@ -32,6 +32,7 @@ known_faults! {
     HolderStartsBesideSilentSeeds,
     ReturningHolderDelaysKeysInAGap,
     DriftingClockExpiresCalls,
+    ReorderingRelayDelaysCalls,
     ReturningLeaverHidesALoss,
     SecondPartitionHidesAConflict,
 }

@@ -18,7 +18,7 @@ pub(super) fn recognise(run: &Circumstances<'_>, breach: &Breach) -> Option<Know
     let of_majority = || inquiry.of_late_volumes().or_else(|| inquiry.of_leases());
     let of_default = || inquiry.of_returning_leaver().or_else(|| inquiry.of_second_partition());
     let of_mode = if run.settings.has_majority_rule { of_majority() } else { of_default() };
-    of_mode.or_else(|| inquiry.of_drifted_deadline())
+    of_mode.or_else(|| inquiry.of_drifted_deadline()).or_else(|| inquiry.of_reordering_relay())
 }
 
 struct Inquiry<'a> {
@@ -182,6 +182,19 @@ impl Inquiry<'_> {
         let has_no_other_cause = failed.outcome == Outcome::NotExecuted || run.is_settled(&failed.time);
         (needs_drifting_node && has_drifted_enough && has_no_other_cause)
             .then_some(KnownFault::DriftingClockExpiresCalls)
+    }
+}
+
+/// Relays.
+impl Inquiry<'_> {
+    /// QUIC takes packets that were overtaken on two links in a row for lost ones, and slows down until calls queue up.
+    fn of_reordering_relay(&self) -> Option<KnownFault> {
+        let failed = self.operation().filter(|_| self.property == Property::Serves)?;
+        let uses_relay = |node: &NodeState| node.is_ready && !node.links.without_calls.is_disjoint(&node.present);
+        let is_relayed = self.run.around(&failed.time).iter().all(|now| now.nodes.iter().any(uses_relay));
+        let has_timed_out = failed.time.end - failed.time.start >= self.run.settings.deadline * 9 / 10;
+        (self.run.settings.reorders_packets && is_relayed && has_timed_out)
+            .then_some(KnownFault::ReorderingRelayDelaysCalls)
     }
 }
 
