@@ -16,8 +16,8 @@ fn a_timeout_beside_a_returning_member_is_known_only_in_a_gap() {
 #[test]
 fn a_timeout_beside_a_relay_is_known_only_if_the_links_reorder_packets() {
     let wait = |latency, blocked: &[usize]| {
-        let story = Story::of(&format!("{MAJORITY} ; data deadline=10ms ; link latency={latency}")).at(10);
-        story.change(&[N1], |node| node.links.without_calls.extend(blocked)).at(60).time_out(N1).settle()
+        let story = Story::of(&format!("{MAJORITY} ; data deadline=2s ; link latency={latency}")).at(10);
+        story.change(&[N1], |node| node.links.without_calls.extend(blocked)).at(60).time_out(N1).at(63).settle()
     };
     wait("2ms..20ms", &[N2]).assert_shows(KnownFault::ReorderingRelayDelaysCalls);
     wait("20ms", &[N2]).assert_is_new(Property::Serves);
