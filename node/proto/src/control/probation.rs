@@ -45,7 +45,9 @@ impl Control {
         let members = || self.membership.roster().iter().map(|(_, member)| member);
         let other_owners = members().filter(|member| member.owns() && member.record.id() != self.me).count();
         let could_own = |member: &&Member| member.state.is_present() && member.record.profile().weight > 0;
-        let all = members().filter(could_own).count().max(self.majority.count_voters());
+        // A member that the voters have refused has a weight, but never owns keys.
+        let voters = self.majority.count_voters();
+        let all = if voters > 0 { voters } else { members().filter(could_own).count() };
         other_owners < OTHER_OWNERS_MIN || 2 * other_owners <= all
     }
 

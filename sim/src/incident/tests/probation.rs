@@ -38,6 +38,15 @@ fn the_outage_of_another_member_does_not_merge_two_of_its_own() {
 }
 
 #[test]
+fn a_member_that_the_voters_have_refused_ends_no_probation() {
+    let nodes = "nodes 3 ; nodes 1 spare --no-majority ; options --expect 3 --majority";
+    let steps = format!("at 0s start n4 ; at 2s cut n3 {ROUNDS}");
+    let incident = run(&format!("{nodes} ; data rate=10 keys=20 kinds=registers ; {steps}"));
+    assert_eq!(incident.verdict(), Verdict::Clean, "{:?}", incident.findings.violations);
+    assert_eq!(on_probation(&incident.history), [2]);
+}
+
+#[test]
 fn outages_of_the_whole_network_put_no_member_on_probation() {
     for mode in MODES {
         let cuts = ["n1", "n2", "n3"].map(|node| format!("at 0s cut {node} {ROUNDS}")).join(" ; ");
