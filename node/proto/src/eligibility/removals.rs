@@ -148,7 +148,10 @@ impl Removals {
         let window = node.suspicion * RECURS_WITHIN_SUSPICIONS;
         let interval = self.last.replace((now, node.incarnation)).map(|(at, _)| now.since(at));
         Some(match interval {
-            Some(interval) if interval < window => Removal::Recurring(window.min(2 * interval)),
+            Some(interval) if interval < window => {
+                let with_margin = (2 * interval).min(window / 2);
+                Removal::Recurring(with_margin.max(interval + node.suspicion))
+            }
             _ => Removal::Isolated,
         })
     }
@@ -193,11 +196,11 @@ mod tests {
     }
 
     #[test]
-    fn a_removal_that_recurs_within_a_minute_asks_for_twice_the_interval() {
+    fn a_removal_that_recurs_within_a_minute_asks_for_more_than_the_interval() {
         let mut removals = Removals::default();
-        let counted = [0, 8, 58, 200].map(|second| testify(&mut removals, second, 3)[0]);
+        let counted = [0, 8, 32, 82, 200].map(|second| testify(&mut removals, second, 3)[0]);
         let recurring = |seconds| Removal::Recurring(Duration::from_secs(seconds));
-        assert_eq!(counted, [Removal::Isolated, recurring(16), recurring(60), Removal::Isolated]);
+        assert_eq!(counted, [Removal::Isolated, recurring(16), recurring(30), recurring(52), Removal::Isolated]);
     }
 
     #[test]
