@@ -125,7 +125,7 @@ impl Calls {
         }
     }
 
-    /// The term of the lease for tasks. See [`LivenessLease::term`].
+    /// The term of the lease for tasks. See `LivenessLease::term`.
     pub fn lease_term(&self) -> Option<u64> {
         self.routing.task_lease.terms.term(self.clock.now())
     }
@@ -138,7 +138,7 @@ impl Calls {
         (view.is_confirmed() && lease.covers(&view)).then_some(term)
     }
 
-    /// See [`Routing::peek`].
+    /// See `Routing::peek`.
     pub fn peek_view(&self) -> Guard<Arc<View>> {
         self.routing.peek()
     }
