@@ -31,6 +31,7 @@ known_faults! {
     ReturnToAVolumeDelaysRequests,
     HolderStartsBesideSilentSeeds,
     ReturningHolderDelaysKeysInAGap,
+    EpochListsOnlyADeadOwner,
     DriftingClockExpiresCalls,
     ReorderingRelayDelaysCalls,
     ReturningLeaverHidesALoss,

@@ -129,8 +129,22 @@ impl Inquiry<'_> {
         match self.property {
             Property::Serves if self.has_holder_awaited_seeds() => Some(KnownFault::HolderStartsBesideSilentSeeds),
             Property::Serves if self.has_gap_awaited_holder() => Some(KnownFault::ReturningHolderDelaysKeysInAGap),
+            Property::GapsClose | Property::Reachable if self.has_epoch_listed_only_a_lost_node() => {
+                Some(KnownFault::EpochListsOnlyADeadOwner)
+            }
             _ => None,
         }
+    }
+
+    /// Whether an epoch has given all keys to one node that was down, and whose files are lost.
+    fn has_epoch_listed_only_a_lost_node(&self) -> bool {
+        let history = self.run.history;
+        let lists_only = |now: &Snapshot, lost: usize| {
+            let mut rings = now.nodes.iter().filter_map(|node| node.ring_of_epoch);
+            !now.nodes[lost].process.exists()
+                && rings.any(|ring| history.rings[ring].iter().all(|holders| *holders == [lost]))
+        };
+        history.disk_losses.iter().any(|loss| history.snapshots.iter().any(|now| lists_only(now, loss.node)))
     }
 
     /// Whether an operation has timed out while a node with data files was still waiting for its seeds.
