@@ -268,7 +268,8 @@ impl<B> Call<B> {
         let proof = NotExecuted::because(Why::Refused(why));
         match owner {
             Some(owner) if why == Refusal::NotOwner && self.hop < HOPS_MAX => self.state = State::Finding(owner),
-            _ if why.is_passing() => self.retry_later(now, proof, budget),
+            // If time is left here, the estimate of the receiver's clock was outdated. The link has renewed it by now.
+            _ if why.is_passing() || why == Refusal::Expired => self.retry_later(now, proof, budget),
             _ => self.finish_not_run(proof),
         }
     }

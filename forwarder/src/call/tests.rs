@@ -141,6 +141,19 @@ fn a_refusal_by_the_receiver_makes_a_retry_safe() {
 }
 
 #[test]
+fn a_call_that_the_receiver_takes_for_expired_is_retried_only_before_its_deadline() {
+    let mut early = fixture(false);
+    let attempt = early.send_to(A);
+    early.call.refused(NOW, attempt, Refusal::Expired, None, &mut early.budget);
+    assert!(early.is_pausing());
+
+    let mut late = fixture(false);
+    let attempt = late.send_to(A);
+    late.call.refused(late.call.deadline(), attempt, Refusal::Expired, None, &mut late.budget);
+    assert_eq!(late.outcome(), Outcome::NotExecuted(NotExecuted::because(Why::Refused(Refusal::Expired))));
+}
+
+#[test]
 fn a_permanent_refusal_ends_the_call() {
     let mut fixture = fixture(true);
     let attempt = fixture.send_to(A);

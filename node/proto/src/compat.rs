@@ -17,7 +17,7 @@ impl<T: UnwindSafe, B: UnwindSafe + RefUnwindSafe> UnwindSafe for Link<T, B> {}
 #[doc(hidden)]
 impl<T, B: AsRef<[u8]> + Clone> Link<T, B> {
     pub fn keep_clock(&mut self, now: Instant) {
-        self.compare_clocks(now);
+        self.ask_again(now);
     }
 
     pub fn is_idle(&self) -> bool {

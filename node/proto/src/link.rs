@@ -37,7 +37,10 @@ const TRUSTED_SILENCE: Duration = Duration::from_millis(1_500);
 /// The same for the request of an exchange that must not run twice. If it were sent to a process that has just crashed, its
 /// outcome would be unknown. A longer time fails more requests in a crash, and a shorter one costs more round trips.
 const TRUSTED_SILENCE_OF_EXCHANGES: Duration = Duration::from_millis(5);
-/// After this time the clocks are compared again before any call. By then they may have drifted 0.2 s apart.
+/// While calls are sent, the clocks are compared this often. Even if their speeds differ by a tenth, they drift only
+/// 0.1 s apart meanwhile.
+const CLOCK_COMPARED_EVERY: Duration = Duration::from_secs(1);
+/// After this time a call waits for the next comparison. By then ordinary clocks may have drifted 0.2 s apart.
 const CLOCK_TRUSTED_FOR: Duration = Duration::from_secs(200);
 
 /// Limits of the calls to one process.
@@ -80,8 +83,8 @@ pub struct Link<T, B> {
     /// Since when calls have waited for a connection.
     unconnected_since: Option<Instant>,
     timebase: Option<Timebase>,
-    /// Whether a call was sent since the clocks were compared.
-    called_since_compared: bool,
+    /// From then on, the next call takes a request for the clock along.
+    compare_at: Instant,
     /// When the clocks were last compared.
     compared: Instant,
     /// See [`Link::take_answered`].
@@ -112,7 +115,7 @@ impl<T, B: AsRef<[u8]> + Clone> Link<T, B> {
             leaving: Vec::new(),
             unconnected_since: None,
             timebase: None,
-            called_since_compared: false,
+            compare_at: now,
             compared: now,
             has_answered: false,
             next_seq: now.as_nanos() / 1_000 + 1,
@@ -179,13 +182,17 @@ impl<T, B: AsRef<[u8]> + Clone> Link<T, B> {
     }
 
     /// The other's clock, for a call that is to be sent now. `None` if the call has to wait, because the other process
-    /// has to answer first or its clock is not known well enough. In that case asks for the clock, unless that was done.
+    /// has to answer first or its clock is not known well enough. Asks for the clock then, and whenever that is due.
     fn clock_for(&mut self, now: Instant, idempotent: bool) -> Option<Timebase> {
         let conn = self.conns.first_mut().filter(|conn| conn.takes_calls())?;
         let may_be_lost = !idempotent && (conn.is_quiet(now, TRUSTED_SILENCE) || conn.is_answer_late(now));
         if may_be_lost || self.timebase.is_none() || now.since(self.compared) > CLOCK_TRUSTED_FOR {
             self.ask_before_calls(now);
             return None;
+        }
+        if now >= self.compare_at {
+            self.compare_at = now + CLOCK_COMPARED_EVERY;
+            conn.ask_clock(now);
         }
         self.timebase
     }
@@ -200,8 +207,9 @@ impl<T, B: AsRef<[u8]> + Clone> Link<T, B> {
 
     fn update_timebase(&mut self, now: Instant, new: Timebase) {
         self.compared = now;
+        self.compare_at = now + CLOCK_COMPARED_EVERY;
         self.has_answered = true;
-        let best = self.timebase.filter(|held| held.error(now) < new.error(now)).unwrap_or(new);
+        let best = self.timebase.filter(|held| held.is_better_than(&new, now)).unwrap_or(new);
         self.timebase = Some(best);
         for conn in &mut self.conns {
             conn.round_trip = best.round_trip();

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use swimring_membership::Instant;
 
-/// How far two clocks may drift apart, in millionths. The error of an estimate grows by this much as it ages.
+/// How far two ordinary clocks drift apart, in millionths. The error of an estimate grows by this much as it ages.
 const DRIFT_PPM: u64 = 1_000;
 
 /// The difference between the other process's clock and this one's.
@@ -27,6 +27,13 @@ impl Timebase {
     /// How long the answer took.
     pub(crate) fn round_trip(&self) -> Duration {
         self.error * 2
+    }
+
+    /// Whether this estimate is more precise than a new one, which does not contradict it. If it does, the clocks drift
+    /// faster than ordinary ones.
+    pub(crate) fn is_better_than(&self, new: &Self, now: Instant) -> bool {
+        let difference = Duration::from_nanos(self.offset.abs_diff(new.offset));
+        self.error(now) < new.error(now) && difference <= self.error(now) + new.error(now)
     }
 
     /// The largest possible error of the estimate by now.

@@ -11,7 +11,7 @@ use swimring_membership::Instant;
 use super::{Backlog, ConnId};
 use crate::breaker::{Action, Breaker};
 
-/// A process that makes calls is heard at least this often, or it is gone. Clocks are compared equally often.
+/// A process that makes calls is heard at least this often, or it is gone.
 pub(super) const SILENT_AFTER: Duration = Duration::from_secs(10);
 /// A process that was asked for its clock usually answers within this time.
 const ANSWERS_WITHIN: Duration = Duration::from_millis(250);

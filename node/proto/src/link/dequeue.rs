@@ -94,7 +94,6 @@ impl<T, B: AsRef<[u8]> + Clone> Link<T, B> {
         Frame::Call(header).encode_head(call.payload.body.as_ref().len(), out);
         self.pending
             .insert(seq, Pending { on: conn, sent: now, deadline: call.deadline, duplex: call.payload.duplex, token });
-        self.called_since_compared = true;
         self.after_step();
         call.payload
     }

@@ -78,6 +78,35 @@ fn a_deadline_is_converted_to_the_others_clock() {
 }
 
 #[test]
+fn a_call_takes_a_request_for_the_clock_along_once_a_second() {
+    let mut link = Link::new(NOW, TO, LinkLimits::default());
+    link.connected(NOW, ConnId(1), Some(NOW), NOW);
+    let mut asks_at = |at| {
+        link.enqueue(Outbound { idempotent: true, ..outbound(at + SILENT_AFTER) }, "a").unwrap();
+        assert!(matches!(take_at(&mut link, at)[..], [Frame::Call(_)]), "the call does not wait");
+        matches!(take_at(&mut link, at)[..], [Frame::Clock { .. }])
+    };
+    assert!(!asks_at(NOW + CLOCK_COMPARED_EVERY / 2));
+    assert!(asks_at(NOW + CLOCK_COMPARED_EVERY));
+    assert!(!asks_at(NOW + CLOCK_COMPARED_EVERY * 3 / 2));
+}
+
+#[test]
+fn a_slow_answer_replaces_a_precise_estimate_only_if_it_contradicts_it() {
+    let asked = NOW + Duration::from_secs(1);
+    let answered = asked + Duration::from_millis(40);
+    for (ahead_ms, estimate_ms) in [(10, 0), (90, 90)] {
+        let mut link = Link::new(NOW, TO, LinkLimits::default());
+        link.connected(NOW, ConnId(1), Some(NOW), NOW);
+        let clock = asked + Duration::from_millis(20 + ahead_ms);
+        link.handle(answered, ConnId(1), Frame::ClockIs { sent: asked.as_nanos(), clock: clock.as_nanos() }, ());
+        link.enqueue(outbound(answered), "a").unwrap();
+        let Some(Frame::Call(header)) = take_at(&mut link, answered).pop() else { panic!("a call is queued") };
+        assert_eq!(header.deadline, (answered + Duration::from_millis(estimate_ms)).as_nanos());
+    }
+}
+
+#[test]
 fn at_its_deadline_an_attempt_is_unqueued_or_cancelled() {
     let mut link = link();
     link.enqueue(outbound(NOW), "handed over").unwrap();

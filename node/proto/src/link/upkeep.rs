@@ -11,11 +11,11 @@ use crate::peers::{ConnId, SILENCE_MAX};
 pub const UPKEEP_EVERY: Duration = Duration::from_secs(10);
 
 impl<T, B: AsRef<[u8]> + Clone> Link<T, B> {
-    /// Compares the clocks if that is due. Returns the connections that must stay open, because they were used lately or
+    /// Repeats unanswered requests. Returns the connections that must stay open, because they were used lately or
     /// something is in flight on them. `runs` says whether a call of the other process runs here.
     pub fn upkeep(&mut self, now: Instant, runs: bool) -> Vec<ConnId> {
         let in_use = self.in_use(now, runs).collect();
-        self.compare_clocks(now);
+        self.ask_again(now);
         in_use
     }
 
@@ -73,14 +73,11 @@ impl<T, B: AsRef<[u8]> + Clone> Link<T, B> {
         !may_return && !self.is_connected() && self.in_flight_count() == 0
     }
 
-    /// Clocks drift, so they are compared again once calls have relied on the last comparison. A request for the clock
-    /// that was never answered is repeated. A connection is also asked if nothing was heard on it since this process
-    /// replied.
-    pub(crate) fn compare_clocks(&mut self, now: Instant) {
-        // It is enough to compare the clocks over one connection.
-        let mut is_due = std::mem::take(&mut self.called_since_compared);
+    /// A request for the clock that was never answered is repeated. A connection is also asked if nothing was heard on it
+    /// since this process replied.
+    pub(crate) fn ask_again(&mut self, now: Instant) {
         for conn in &mut self.conns {
-            if std::mem::take(&mut is_due) || conn.is_holding_calls() || conn.may_have_lost_replies(now) {
+            if conn.is_holding_calls() || conn.may_have_lost_replies(now) {
                 conn.ask_clock(now);
                 conn.expect_answer(now);
                 self.earliest = self.earliest.into_iter().chain(conn.due(true)).min();
