@@ -187,6 +187,8 @@ pub struct Majority {
     precedence: Precedence,
     /// Since when a member has been unable to follow epochs.
     obstructed_since: Option<Instant>,
+    /// Since when only one member has been left to own keys.
+    one_owner_since: Option<Instant>,
     /// Derived from `state`, and replaced only when it changes.
     agreement: Option<Arc<Agreement>>,
     /// The time of day minus the node's clock, in seconds.
@@ -224,6 +226,7 @@ impl Majority {
             dropped: Dropped::default(),
             precedence: Precedence::default(),
             obstructed_since: None,
+            one_owner_since: None,
             agreement: None,
             day_offset_s: 0,
             outbox: VecDeque::new(),

@@ -110,19 +110,31 @@ impl Majority {
         }
         let mut owners = self.wanted_owners(view);
         let silent = self.drop_silent(view, &mut owners, voters.len());
+        self.one_owner_since = (owners.len() == 1).then(|| self.one_owner_since.unwrap_or(now));
         let stores = || owners.iter().map(|owner| self.store_of(owner.process));
         let copies = self.next_copies(view, lists, &owners);
         // Saved files can be ahead of the state directories, if both come from a backup.
         let followed = stores().filter_map(|store| store?.followed).filter(|followed| followed.era == lists.era());
         let epoch = followed.map(|followed| followed.epoch).fold(lists.epoch(), Epoch::max);
-        // A single owner has no copies. Among three voters, a second one is worth waiting for.
-        let staying = voters.iter().filter(|voter| !view.is_draining(voter.node)).count();
-        let has_enough = owners.len() > usize::from(staying >= VOTERS_ENOUGH);
+        let has_enough = match &owners[..] {
+            [] => false,
+            [owner] => self.may_own_alone(view, owner, voters),
+            _ => true,
+        };
         let wanted = List { epoch, copies, owners };
         if !has_enough || wanted == lists.present() {
             return Some(lists.clone());
         }
         Some(lists.followed_by(List { epoch: epoch.saturating_add(1), ..wanted }).without_silent(silent))
+    }
+
+    /// A single owner has no copies. Among three voters, a second one is worth waiting for. The owner also has to show that
+    /// it has outlived the others: if it were dead, only its own files could prove that it has acknowledged nothing.
+    fn may_own_alone(&self, view: &impl Electorate, owner: &Owner, voters: &[Voter]) -> bool {
+        let staying = voters.iter().filter(|voter| !view.is_draining(voter.node)).count();
+        let answer = self.heard.get(&owner.process.node).filter(|_| self.status_of(owner.process).is_some());
+        let is_alive = answer.zip(self.one_owner_since).is_some_and(|(answer, since)| answer.asked >= since);
+        staying < VOTERS_ENOUGH && is_alive
     }
 
     /// Arcs with three holders or more continue on the remaining ones after a crash, while the next holder prefills.
