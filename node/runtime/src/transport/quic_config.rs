@@ -26,9 +26,10 @@ const PACKET_BYTES_MIN: u16 = 1_200;
 /// The flow control window of one stream for calls, in bytes.
 const STREAM_WINDOW: u32 = DUPLEX_BYTES as u32;
 
-/// A packet that later ones have overtaken is lost after this time, as in TCP's RACK (RFC 8985, section 6.2), or behind so
-/// many of them. With QUIC's defaults of 1.125 and 3, a path that reorders packets keeps the window at its minimum.
-const LOST_AFTER_ROUND_TRIPS: f32 = 1.25;
+/// A packet that later ones have overtaken is lost after this time, or behind so many of them. With QUIC's defaults of 1.125
+/// and 3, a path that reorders packets keeps the window at its minimum. TCP's RACK widens its time on such a path, up to
+/// this one (RFC 8985, section 6.2). quinn cannot adapt, and a relay doubles the jitter.
+const LOST_AFTER_ROUND_TRIPS: f32 = 2.0;
 const REORDERED_PACKETS_MAX: u32 = 20;
 
 /// quinn's defaults are meant for the open internet. A cluster needs few streams (quinn allocates each allowed one
