@@ -35,6 +35,8 @@ pub(super) struct Joiner {
     pub(super) founder: Founder,
     pub(super) attempts: u32,
     turn: usize,
+    /// See [`Membership::ask_met_members`].
+    has_asked_members: bool,
     /// When a connection to a seed was made on which it has not answered yet.
     connected_at: BTreeMap<Peer, Instant>,
     /// The parts of each seed's member list that have arrived so far.
@@ -80,6 +82,7 @@ impl Joiner {
             founder: Founder::default(),
             attempts: 0,
             turn: 0,
+            has_asked_members: false,
             connected_at: BTreeMap::new(),
             lists: BTreeMap::new(),
             sending: BTreeSet::new(),
@@ -174,6 +177,18 @@ impl Membership {
         }
         self.joiner.attempts += 1;
         self.timers.set(Timer::Join, now + wait);
+    }
+
+    /// Asks members that this joiner has met for their lists, without waiting for its seeds. For a node that knows them to
+    /// be its cluster. Only the first call has an effect.
+    #[doc(hidden)]
+    pub fn ask_met_members(&mut self) {
+        if self.joiner.joined || self.me.stopped || core::mem::replace(&mut self.joiner.has_asked_members, true) {
+            return;
+        }
+        for peer in self.pick_neighbours(OTHERS_ASKED, None) {
+            self.ask_seed(Destination::Peer(peer));
+        }
     }
 
     pub(super) fn ask_seed(&mut self, to: Destination) {

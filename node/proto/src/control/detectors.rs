@@ -77,6 +77,7 @@ impl Control {
     /// Returns whether that has changed the node's record.
     pub(super) fn update_eligibility(&mut self, now: Instant) -> bool {
         self.follow_rivals(now);
+        self.join_through_voters(now);
         self.gate.follow(&self.majority, &self.membership);
         self.follow_probation(now);
         self.majority.set_abstains(self.gate.refusal().is_some());
@@ -98,6 +99,13 @@ impl Control {
             commitments.base_lease = self.membership.base_lease().max(inherited.at(now));
         }
         self.announce(now, Announcement { phase, impairment: self.ejection.impairment(), commitments })
+    }
+
+    /// Once its voters have answered, a node need not wait for silent seeds. Keys may be waiting for its files.
+    fn join_through_voters(&mut self, now: Instant) {
+        if self.majority.follows_epochs() && self.majority.lease_until() > Some(now) {
+            self.membership.ask_met_members();
+        }
     }
 
     fn follow_rivals(&mut self, now: Instant) {
