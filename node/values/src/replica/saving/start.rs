@@ -363,6 +363,7 @@ impl Start {
         }
         let complete_until = round.own.saved.iter().map(|saved| saved.checkpoint.complete_until).min();
         resumption.complete_until = complete_until.unwrap_or(resumption.time_of_others.max(saved_at));
+        self.add_own_successors(round, &mut resumption.losses.outages);
         if !round.is_continued() {
             resumption.lacking = self.without(round, |saved| resumption.is_current(saved) && !saved.facts.is_damaged);
             resumption.losses.outages.extend(self.saved_outages(round, &resumption.lacking));
@@ -373,6 +374,21 @@ impl Start {
         resumption.losses.refused.extend(own_losses.flat_map(|losses| &losses.refused));
         resumption.coverage = self.own_coverage(round, &resumption);
         resumption
+    }
+
+    /// A node that has left behind a partition has handed its keys to members that the serving ones may have lost too.
+    /// Its own files lack what those have written since, so they must not close the gap.
+    fn add_own_successors(&self, round: &Round<'_>, outages: &mut [OutageReport]) {
+        let has_handed_over = |saved: &&Saved| saved.checkpoint.copies == 0 && self.copies > 0;
+        let own = round.own.saved.iter().find(|saved| saved.node == self.name);
+        let Some(own) = own.filter(has_handed_over) else { return };
+        let (Some(me), Some(losses)) = (self.id_of(&self.name), &own.facts.losses) else { return };
+        let has_outlived = |heard_at| (1..own.facts.coverage.until).contains(&heard_at);
+        for outage in outages.iter_mut().filter(|outage| outage.has_in_a_ring(me)) {
+            if outage.heard_at(me).is_some_and(has_outlived) {
+                outage.add_successors_of(me, &losses.outages);
+            }
+        }
     }
 
     /// If the files end before the node was lost, later stamps must not hide that.

@@ -41,6 +41,15 @@ impl OutageReport {
         }
     }
 
+    /// Adds the ring that a member has left behind: the last one that it has `saved`, without itself and those that it had lost.
+    pub(crate) fn add_successors_of(&mut self, leaver: NodeId, saved: &[Self]) {
+        for outage in saved.iter().filter(|outage| !outage.is_over) {
+            let has_stayed = |member: &&ReportedMember| member.id != leaver && !outage.lost.contains_key(&member.id);
+            let last_ring = outage.rings.last().into_iter().flatten();
+            self.rings.push(last_ring.filter(has_stayed).cloned().collect());
+        }
+    }
+
     /// When a member was last heard, if it is lost.
     pub(crate) fn heard_at(&self, node: NodeId) -> Option<u64> {
         self.lost.get(&node).map(|lost| lost.heard_at)
