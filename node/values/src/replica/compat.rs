@@ -89,6 +89,7 @@ impl From<StoreView> for ClusterView {
             joins,
             stops: false,
             has_weight: true,
+            may_follow_epochs: true,
             has_collections: false,
             knows_lineage: false,
             has_transfers: false,

@@ -4,11 +4,11 @@
 //! owner *claims* an arc once the reports prove that it knows the latest position: it fetches that, and *stamps* the arc
 //! at its holders. From then on, these *confirm* what it answers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use swimring_membership::{Instance, Instant};
+use swimring_membership::{Instance, Instant, NodeId};
 use swimring_proto::epochs::{Epoch, Lists};
 
 use self::claims::Claims;
@@ -79,10 +79,10 @@ pub(super) struct Epochs<W> {
     /// The first epoch in which this process was an owner.
     first_owned: Option<Epoch>,
     lineage: OwnLineage,
-    /// When it first took part in an epoch.
-    active_since: Option<Instant>,
     links: Links,
     claims: Claims,
+    /// The listed members that a claim has had to do without, and that have not reported since.
+    absentees: BTreeSet<NodeId>,
     pub(super) transfers: Transfers,
     waiters: Waiters<W>,
     /// Until when each owner may read under this store's last confirmation, by the id of its process.
@@ -116,9 +116,9 @@ impl<W> Epochs<W> {
             followed: 0,
             first_owned: None,
             lineage: OwnLineage::default(),
-            active_since: None,
             links: Links::new(&[], last_request),
             claims: Claims::default(),
+            absentees: BTreeSet::new(),
             transfers: Transfers::default(),
             waiters: Waiters::default(),
             leases: BTreeMap::new(),
@@ -187,7 +187,6 @@ impl<W> Epochs<W> {
         self.note_present_list(stored);
         self.is_active = true;
         self.followed = self.epoch();
-        self.active_since.get_or_insert(now);
         self.links = Links::new(&self.chosen.present.owners, self.links.last_request());
         self.links.follow(&self.view);
         self.share_lineage();

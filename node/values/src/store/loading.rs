@@ -209,7 +209,8 @@ impl Store {
         let saving = self.saving().expect("only a store that saves has files");
         saving.state().has_task = true;
         if !saving.state().saved.is_empty() {
-            self.change(|replica| replica.stored.expect_files());
+            let now = node.calls().clock().now();
+            self.change(|replica| replica.stored.expect_files(now));
         }
         async move {
             let _closed = saving.closed.clone().drop_guard();

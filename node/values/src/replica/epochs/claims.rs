@@ -192,9 +192,16 @@ impl<W> Epochs<W> {
         for witness in &witnesses {
             unheard.remove(&witness.process.node);
         }
+        let is_member = |node: &NodeId| *node == self.me.node || self.view.others.contains_key(node);
+        let is_still_away = |node: &NodeId| unheard.contains(node) && self.absentees.contains(node) || !is_member(node);
+        self.absentees = listed().map(|process| process.node).filter(is_still_away).collect();
 
         let overdue_at = claims.began + REPORTED_WITHIN;
-        let is_expected = |process: Instance| is_present(process) && Some(process.life) != self.chosen.lists.silent();
+        let is_expected = |process: Instance| {
+            let is_owner = self.chosen.present.owners.iter().any(|owner| owner.process == process);
+            let is_back = is_owner || !self.absentees.contains(&process.node);
+            is_present(process) && is_back && Some(process.life) != self.chosen.lists.silent()
+        };
         let is_late = |process: &Instance| now < overdue_at && is_expected(*process) && unheard.contains(&process.node);
         let late: BTreeSet<Instance> = listed().filter(is_late).collect();
         let judged_apart_at = claims.began + JUDGED_TOGETHER_FOR;
@@ -208,12 +215,15 @@ impl<W> Epochs<W> {
         claims.reconsider_at = unbound_at.into_iter().chain([overdue_at]).filter(|at| now < *at).min();
         let reported_at = (!late.is_empty()).then_some(overdue_at);
         claims.undecided_until = unbound_at.max(reported_at).unwrap_or_default();
+        let may_report = |node: &NodeId| self.view.others[node].may_follow_epochs;
         let inquiry = Inquiry {
+            expects_leftovers: unheard.iter().any(may_report),
             now,
             lists: &self.chosen.lists,
             witnesses,
             unheard,
             late,
+            absentees: self.absentees.clone(),
             is_overdue: now >= overdue_at,
             lineage: &self.lineage.known,
             awaits_files: stored.durability.policy != SavePolicy::Never,

@@ -55,6 +55,10 @@ pub(super) struct Inquiry<'a> {
     pub(super) unheard: BTreeSet<NodeId>,
     /// The listed processes among them that still get time. Their reports keep the writes that were open.
     pub(super) late: BTreeSet<Instance>,
+    /// Those that were absent before. They may first have to regain their majority, or to read their files.
+    pub(super) absentees: BTreeSet<NodeId>,
+    /// Whether any unheard member takes part in epochs. The others never report.
+    pub(super) expects_leftovers: bool,
     /// Whether all have had their time.
     pub(super) is_overdue: bool,
     pub(super) lineage: &'a Lineage,
@@ -93,10 +97,17 @@ enum Fate {
     /// The arcs that it has held wait for a report that is late.
     Late,
     Unheard,
+    /// It is unheard since it was absent. Keys that were refused for it stay so, because its report may take seconds.
+    Returning,
     Absent,
 }
 
 impl Fate {
+    /// Whether its member is present, and has not reported.
+    fn is_unheard(&self) -> bool {
+        matches!(self, Self::Unheard | Self::Returning)
+    }
+
     /// Whether a holder with this fate proves the arcs that it has held for the process `owner`.
     fn proves_arcs_of(&self, owner: u64, trusts_files: bool) -> bool {
         match self {
@@ -153,7 +164,7 @@ impl Inquiry<'_> {
                 Fate::Returned { has_files: witness.report.has_files }
             }
         } else if self.unheard.contains(&owner.process.node) {
-            Fate::Unheard
+            if self.absentees.contains(&owner.process.node) { Fate::Returning } else { Fate::Unheard }
         } else {
             Fate::Absent
         }
@@ -171,7 +182,7 @@ impl Inquiry<'_> {
         if fates.contains(&Fate::Late) {
             return false;
         }
-        let trusts_files = self.is_overdue || !fates.contains(&Fate::Unheard);
+        let trusts_files = self.is_overdue || !fates.iter().any(Fate::is_unheard);
         let owners = || list.owners.iter().zip(fates).filter(|(owner, _)| owner.weight > 0);
         let holders = owners().count().min(usize::from(list.copies) + 1);
         owners().all(|(owner, fate)| {
@@ -211,7 +222,7 @@ impl Inquiry<'_> {
         Evidence {
             doubted: self.lists.earlier().filter_map(|list| self.doubt(ring, list)).collect(),
             before_lists,
-            awaits_leftovers: !self.unheard.is_empty() && !self.is_overdue,
+            awaits_leftovers: self.expects_leftovers && !self.is_overdue,
             awaits_report: !self.late.is_empty(),
         }
     }
@@ -250,13 +261,13 @@ impl Doubted {
         match fate {
             Fate::Vouched { .. } => false,
             Fate::Returned { has_files } => !has_files || are_old,
-            Fate::Unstamped | Fate::Late | Fate::Unheard | Fate::Absent => true,
+            Fate::Unstamped | Fate::Late | Fate::Unheard | Fate::Returning | Fate::Absent => true,
         }
     }
 
     fn is_awaited(&self, fate: &Fate, stamp: Epoch) -> bool {
         let may_bring_files = self.awaits_files && *fate != Fate::Unstamped && self.lacks_files(fate, stamp);
-        !self.is_given_up && (*fate == Fate::Absent || may_bring_files)
+        !self.is_given_up && (matches!(fate, Fate::Absent | Fate::Returning) || may_bring_files)
     }
 
     /// Those of an arc that gets the stamp of `epoch`.
@@ -285,7 +296,7 @@ impl Doubted {
         let has_any =
             |is_it: &dyn Fn(&Fate) -> bool| holders.iter().any(|owner_index| is_it(&self.fates[*owner_index]));
         // Files could be a snapshot, so a holder that is about to report gets its time.
-        let trusts_files = self.is_overdue || !has_any(&|fate| *fate == Fate::Unheard);
+        let trusts_files = self.is_overdue || !has_any(&Fate::is_unheard);
         if has_any(&|fate| *fate == Fate::Late) {
             Verdict::Pending
         } else if has_any(&|fate| fate.proves_arcs_of(owner, trusts_files)) {
@@ -294,6 +305,8 @@ impl Doubted {
             Verdict::Pending
         } else if has_any(&|fate| self.is_awaited(fate, stamp)) {
             Verdict::Missing
+        } else if has_any(&Fate::is_unheard) {
+            Verdict::Pending
         } else {
             Verdict::MayHaveLost
         }
@@ -429,6 +442,8 @@ mod tests {
             witnesses,
             unheard: [].into(),
             late: [].into(),
+            absentees: [].into(),
+            expects_leftovers: false,
             is_overdue: true,
             lineage,
             awaits_files: true,
@@ -499,6 +514,24 @@ mod tests {
             let has_held = ring.owners(arc, 2).iter().any(|holder| holder.id == id(4));
             assert_eq!(evidence.verdict(arc, 2), if has_held { Verdict::Pending } else { Verdict::Proven });
         }
+    }
+
+    #[test]
+    fn an_arc_stays_missing_until_its_returning_holder_has_reported() {
+        fn is_unheard(inquiry: &mut Inquiry<'_>) {
+            inquiry.unheard = [id(1)].into();
+        }
+        fn returns(inquiry: &mut Inquiry<'_>) {
+            is_unheard(inquiry);
+            inquiry.absentees = [id(1)].into();
+        }
+        fn returns_after_giving_up(inquiry: &mut Inquiry<'_>) {
+            returns(inquiry);
+            inquiry.given_up_before = 3;
+        }
+        assert_eq!(verdict(&[], is_unheard), Verdict::Pending);
+        assert_eq!(verdict(&[], returns), Verdict::Missing);
+        assert_eq!(verdict(&[], returns_after_giving_up), Verdict::Pending, "its values need not be lost");
     }
 
     #[test]

@@ -76,10 +76,8 @@ impl<W> Epochs<W> {
         let has_files = saves && self.owners_before_files().all(|owner| owner.directory != self.chosen.directory);
         let vouches_for = self.vouches_for(stored);
         // The earlier process may have confirmed to any owner.
-        let inherited = self
-            .active_since
-            .filter(|_| !stored.durability.predecessors.is_empty())
-            .map(|since| since + leases::bond(leases::READ_MAX));
+        let inherited = (!stored.durability.predecessors.is_empty())
+            .then(|| stored.durability.locked_at + leases::bond(leases::READ_MAX));
         self.leases.retain(|_, until| now < *until);
         let owners = self.chosen.lists.past_and_present_owners().map(|owner| owner.process.life);
         let bound_ms = owners.filter(|owner| !vouches_for.contains(owner)).filter_map(|owner| {

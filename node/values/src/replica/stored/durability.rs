@@ -1,6 +1,7 @@
 //! Under epochs: which of a store's changes are on its disk, and for which processes its files are complete.
 
 use serde::{Deserialize, Serialize};
+use swimring_membership::Instant;
 
 use super::positions::Scheme;
 
@@ -23,6 +24,8 @@ pub(crate) struct Durability {
     pub(crate) saved_step: Step,
     /// The earlier processes whose complete files this one has.
     pub(crate) predecessors: Vec<u64>,
+    /// They had ended by this time, at which this process held the lock of the files.
+    pub(crate) locked_at: Instant,
     /// Whether the files may have acknowledged writes that the cluster lacks. They are set aside before the next batch.
     pub(crate) is_overruled: bool,
 }

@@ -150,7 +150,8 @@ impl<W> Stored<W> {
     }
 
     /// Lets claims of other nodes wait until this store has taken its saved values.
-    pub(crate) fn expect_files(&mut self) {
+    pub(crate) fn expect_files(&mut self, now: Instant) {
+        self.durability.locked_at = now;
         self.past.has_files = true;
     }
 }

@@ -45,6 +45,8 @@ pub(crate) struct PresentMember {
     /// Whether it shuts down.
     pub(crate) stops: bool,
     pub(crate) has_weight: bool,
+    /// Whether it says that it follows epochs, or its release cannot say.
+    pub(crate) may_follow_epochs: bool,
     /// Whether its release knows collections, and takes their edits instead of whole values.
     pub(crate) has_collections: bool,
     pub(crate) knows_lineage: bool,
@@ -102,6 +104,7 @@ impl PresentMember {
             joins: record.phase() == Phase::Joining,
             stops: record.commitments().stop_stage != StopStage::Stays,
             has_weight: record.profile().weight > 0,
+            may_follow_epochs: record.commitments().follows_epochs || !record.formats().contains(Formats::LINEAGE),
             has_collections: shares(Formats::COLLECTIONS),
             knows_lineage: shares(Formats::LINEAGE),
             has_transfers: shares(Formats::TRANSFERS),
