@@ -252,12 +252,12 @@ impl KeyHistory<'_> {
         snapshots.iter().all(is_dead) && callers.is_some_and(is_other_side)
     }
 
-    /// Whether a node that has stored a write under epochs has taken it to this side, which then knows of it.
+    /// Whether a node that has stored a write has taken it to this side, which then knows of it.
     fn has_changed_sides(&self, write: &Operation, then: &Snapshot, side: &Nodes) -> bool {
         let caller = &then.nodes[write.node];
         let Some((ring, key)) = caller.ring_of_epoch.or(caller.ring).zip(write.key) else { return false };
         let has_joined = |holder: &usize| caller.present.contains(holder) && side.contains(holder);
-        caller.era.is_some() && self.history.rings[ring][key].iter().any(has_joined)
+        self.history.rings[ring][key].iter().any(has_joined)
     }
 
     fn found_by(&self, reader: usize) -> &[usize] {

@@ -117,6 +117,15 @@ fn the_later_write_wins_a_merge() {
 }
 
 #[test]
+fn an_overwrite_is_no_conflict_once_a_holder_has_changed_sides() {
+    let apart = || Story::of(DEFAULT).at(10).partition(HOLDERS, &[N3]).put(N1, 'a').at(15);
+    let overwrite = |story: Story| story.put(N3, 'b').at(18).settle().at(20).read(N1, "b");
+    overwrite(apart()).assert_violates(Property::LossIsCounted);
+    let findings = overwrite(apart().serve_alone(&[N1]).serve_alone(&[N2, N3])).findings();
+    assert!(findings.violations.is_empty(), "{findings:?}");
+}
+
+#[test]
 fn only_a_restart_lets_the_nodes_forget_a_conflict() {
     both_sides_write().restart(&[N1]).at(20).read(N1, "b").assert_allowed_by(Rule::Forgotten);
     both_sides_write().settle().at(20).read(N1, "b").assert_violates(Property::LossIsCounted);
