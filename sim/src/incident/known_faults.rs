@@ -28,14 +28,6 @@ known_faults! {
     StandInsTakeTheMajorityWithThem,
     LateVolumesHideTheirStandIns,
     StandInsMeetAMemberThatRemembers,
-    ReturnToAVolumeDelaysRequests,
-    HolderStartsBesideSilentSeeds,
-    ReturningHolderDelaysKeysInAGap,
-    EpochListsOnlyADeadOwner,
-    DriftingClockExpiresCalls,
-    ReorderingRelayDelaysCalls,
-    ReturningLeaverHidesALoss,
-    SecondPartitionHidesAConflict,
 }
 
 impl Display for KnownFault {

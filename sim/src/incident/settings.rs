@@ -34,8 +34,6 @@ pub(crate) struct Settings {
     pub(super) is_small_lan: bool,
     /// Whether all nodes run a release that removes a killed process at once.
     pub(super) has_quick_failover: bool,
-    /// Whether packets overtake each other, because the latency of links varies.
-    pub(super) reorders_packets: bool,
     /// How long a node that hears nobody may wait before it continues alone.
     pub(super) isolation: Duration,
     /// How long all replicas of the stored data take through one link or disk.
@@ -99,7 +97,6 @@ impl Settings {
             detection,
             is_small_lan: options.preset != Preset::Wan && script.nodes.len() <= SMALL_CLUSTER_MAX && !is_slow(script),
             has_quick_failover: script.oldest_release() > Release::Of014,
-            reorders_packets: reorders_packets(script),
             isolation,
             rebalancing: transfer_time(script) * (1 + u32::from(options.copies)),
             has_slow_links: is_slow(script),
@@ -122,11 +119,6 @@ impl Settings {
     pub(super) fn recovery(self) -> Duration {
         self.isolation + self.detection + self.rebalancing
     }
-}
-
-fn reorders_packets(script: &Script) -> bool {
-    let mut latencies = script.links.iter().filter_map(|link| link.quality.latency.as_ref());
-    latencies.any(|latency| latency.end > 2 * latency.start)
 }
 
 fn is_slow(script: &Script) -> bool {

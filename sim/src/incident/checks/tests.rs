@@ -8,7 +8,6 @@ use crate::incident::known_faults::KnownFault;
 mod disks;
 mod episodes;
 mod full_stores;
-mod known_faults;
 mod limits;
 mod owners;
 mod rules;

@@ -5,13 +5,13 @@ use super::*;
 #[test]
 fn with_require_init_no_fault_of_late_volumes_remains() {
     for plan in [
-        "empty-volumes-found-a-second-cluster",
-        "stand-ins-take-the-majority-with-them",
-        "late-volumes-hide-their-stand-ins",
-        "stand-ins-meet-a-member-that-remembers",
-        "return-to-a-volume-delays-requests",
+        "known-faults/empty-volumes-found-a-second-cluster",
+        "known-faults/stand-ins-take-the-majority-with-them",
+        "known-faults/late-volumes-hide-their-stand-ins",
+        "known-faults/stand-ins-meet-a-member-that-remembers",
+        "mended/return-to-a-volume-delays-requests",
     ] {
-        let incident = passes(&format!("known-faults/{plan}"), "options --require-init");
+        let incident = passes(plan, "options --require-init");
         let mut refusals = incident.history.statuses.iter().filter(|status| status.problems == ["start"]);
         assert!(refusals.any(|refusal| refusal.summary.contains("swimring init")), "{plan}");
         assert_eq!(Impact::of(&incident.history).total.lost_writes, 0, "{plan}");
