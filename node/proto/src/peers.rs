@@ -169,8 +169,9 @@ impl Peers {
             // That wait is for calls to another process of the node. It says nothing about the way there.
             self.waits.cancel(Wait::Retry(target));
         }
-        // A dial that is about to time out may be from before the peer's start, and would fail the test.
-        let soon = now + self.config.dial_timeout / 4;
+        // An old dial may be from before the peer's start. QUIC doubles its pauses, so it may send nothing more before its
+        // timeout, and would fail the test.
+        let soon = now + self.config.dial_timeout * 2 / 3;
         let ends_soon = |dial: &DialId| self.timers.deadline(Timer::Dial(*dial)).is_some_and(|end| end < soon);
         if let Some(dial) = self.dialling.get(&target).copied().filter(ends_soon) {
             self.restart_dial(now, dial);

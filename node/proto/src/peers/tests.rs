@@ -474,13 +474,13 @@ fn a_dial_without_a_timeout_breaks_an_invariant() {
 }
 
 #[test]
-fn a_dial_that_is_about_to_time_out_does_not_count_as_a_new_one() {
+fn a_dial_that_may_send_nothing_more_does_not_count_as_a_new_one() {
     let mut low = peers(1);
     _ = low.route(Instant::ORIGIN, target(2));
     let dial = dialled(&mut low);
     assert_eq!(low.dial_anew(Instant::from_millis(500), target(2)), Route::Dialling);
     assert_eq!(low.poll_command(), None);
-    assert_eq!(low.dial_anew(Instant::from_millis(1_900), target(2)), Route::Dialling);
+    assert_eq!(low.dial_anew(Instant::from_millis(1_000), target(2)), Route::Dialling);
     assert_eq!(low.poll_command(), Some(Command::Abort { dial }));
     dialled(&mut low);
 }
