@@ -101,6 +101,8 @@ pub(crate) enum Removal {
 pub(crate) struct Removals {
     /// When each member has testified to a removal that has not been counted.
     testimonies: BTreeMap<NodeId, Instant>,
+    /// The most members since the first of them. Those of a minority must not count once the node loses sight of the others.
+    members: usize,
     /// When the last one was counted, and the node's incarnation then.
     last: Option<(Instant, Incarnation)>,
     /// One that was counted, and when the node acts on it.
@@ -112,6 +114,9 @@ impl Removals {
     pub(crate) fn handle_testimony(&mut self, now: Instant, own: Incarnation, from: NodeId, testimony: Testimony) {
         let is_counted = self.last.is_some_and(|(_, incarnation)| testimony.removed < incarnation);
         if testimony.removed.boot == own.boot && !is_counted {
+            if self.testimonies.is_empty() {
+                self.members = 0;
+            }
             self.testimonies.insert(from, now);
         }
     }
@@ -141,7 +146,8 @@ impl Removals {
     /// Only members that are present again count. Before that, the node cannot tell whether the cluster needs it.
     fn count(&mut self, now: Instant, node: &Situation, is_present: impl Fn(NodeId) -> bool) -> Option<Removal> {
         self.testimonies.retain(|_, at| now.since(*at) < TESTIMONY_LASTS);
-        if 2 * self.testimonies.keys().filter(|witness| is_present(**witness)).count() <= node.members {
+        self.members = self.members.max(node.members);
+        if 2 * self.testimonies.keys().filter(|witness| is_present(**witness)).count() <= self.members {
             return None;
         }
         self.testimonies.clear();
@@ -193,6 +199,15 @@ mod tests {
         assert_eq!(testify(&mut removals, 0, 2), []);
         assert_eq!(testify(&mut removals, 20, 4), [Removal::Isolated]);
         assert_eq!(testify(&mut removals, 20, 4), []);
+    }
+
+    #[test]
+    fn testimonies_of_a_minority_do_not_count_when_the_view_shrinks() {
+        let mut removals = Removals::default();
+        assert_eq!(testify(&mut removals, 0, 2), []);
+        let incarnation = Incarnation::new(1, 1);
+        let cut_off = Situation { incarnation, members: 3, suspicion: SUSPICION, has_served_alone: false };
+        assert_eq!(removals.poll(at(5), &cut_off, |_| true), None);
     }
 
     #[test]
