@@ -118,11 +118,13 @@ fn judge(view: &View, reports: &Reports) -> Admission {
         !member.owns() && reason == Some(Reason::NoRoom.code())
     };
     let has_died = |member: &Member| member.state == State::Down && member.record.phase() == Phase::Ready;
+    // If that was this node's last process, only the stores still know it.
+    let stores = || reports.values().filter_map(|report| report.basics.as_ref()?.data.as_ref());
     let applicant = Applicant {
         name: name_of(own),
         seat: seat_of(own),
         waiting: seats(others().filter(waits_for_room)),
-        has_dead_member: others().any(has_died),
+        has_dead_member: others().any(has_died) || stores().any(|store| store.toll.is_some()),
         are_values_missing: reports.values().any(|report| !report.gap_members.is_empty()),
     };
     Census::new(seats(others().filter(|member| member.owns())), reports).judge(&applicant)
