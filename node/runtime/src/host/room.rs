@@ -36,7 +36,8 @@ impl Host {
         let mut has_waited = false;
         loop {
             let view = self.view();
-            let holding = match self.ask_for_admission(&view, keeper).await {
+            let reports = self.ask_about_room(&view, keeper).await;
+            let holding = match judge(&view, &reports) {
                 Admission::NoRoom(holding) => holding,
                 Admission::Fits | Admission::Needed if !has_waited => return Admitted::Alone,
                 Admission::Fits | Admission::Needed | Admission::FitsWithOthers => break,
@@ -56,8 +57,13 @@ impl Host {
                 self.set_reason(Reason::NoRoom, true).await;
             }
             let ring = view.value_ring().digest();
+            let census = census(&view, &reports);
             drop(view);
             _ = tokio::time::timeout(ASK_EVERY, self.wait_for(|view| view.value_ring().digest() != ring)).await;
+            // The first node of a zone gets all values until the next one follows, so there is no time to ask again.
+            if fits_now(&census, &self.view()) {
+                break;
+            }
         }
         log_event!(self.log(), INFO, event = "ready", "this node has room for its share of the values");
         self.set_reason(Reason::NoRoom, false).await;
@@ -65,7 +71,7 @@ impl Host {
     }
 
     /// A member that has just died would hold the node up. So most answers are enough to let it in.
-    async fn ask_for_admission(&self, view: &View, keeper: &dyn Keeper) -> Admission {
+    async fn ask_about_room(&self, view: &View, keeper: &dyn Keeper) -> Reports {
         let mut own = MemberReport::from(Some(Report { data: keeper.counts(), ..Report::default() }));
         keeper.add_to(&mut own);
         let mut reports = Reports::from([(self.name().to_string(), own)]);
@@ -79,7 +85,7 @@ impl Host {
         if matches!(judge(view, &reports), Admission::NoRoom(_)) {
             self.gather(&sample(view, is_joining), &mut reports, |_| false).await;
         }
-        judge(view, &reports)
+        reports
     }
 
     async fn gather(&self, members: &[&Member], reports: &mut Reports, is_enough: impl Fn(&Reports) -> bool) {
@@ -127,7 +133,19 @@ fn judge(view: &View, reports: &Reports) -> Admission {
         has_dead_member: others().any(has_died) || stores().any(|store| store.toll.is_some()),
         are_values_missing: reports.values().any(|report| !report.gap_members.is_empty()),
     };
-    Census::new(seats(others().filter(|member| member.owns())), reports).judge(&applicant)
+    census(view, reports).judge(&applicant)
+}
+
+fn census(view: &View, reports: &Reports) -> Census {
+    let others = view.members().filter(|member| member.record.id() != view.me().node);
+    Census::new(seats(others.filter(|member| member.owns())), reports)
+}
+
+/// Whether this node's share fits beside the present owners, by an earlier census.
+fn fits_now(census: &Census, view: &View) -> bool {
+    let own = view.member(view.me().node).expect("a node lists itself");
+    let owners = seats(view.members().filter(|member| member.owns()).chain([own]));
+    !census.forecast(&owners)[&name_of(own)].overflows()
 }
 
 fn seats<'a>(members: impl Iterator<Item = &'a Member>) -> Seats {
