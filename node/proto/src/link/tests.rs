@@ -409,6 +409,7 @@ fn a_silent_connection_is_checked_before_it_gets_a_call_that_must_not_run_twice(
     };
     link.enqueue(Outbound { idempotent: true, ..outbound(later) }, "may run twice").unwrap();
     assert!(matches!(take(&mut link), Some(Frame::Call(_))));
+    assert!(matches!(take(&mut link), Some(Frame::Clock { .. })), "the comparison of the clocks follows it");
     link.enqueue(outbound(later), "may not").unwrap();
     assert!(matches!(take(&mut link), Some(Frame::Clock { .. })));
     assert!(take(&mut link).is_none() && !link.has_work());
