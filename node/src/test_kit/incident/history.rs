@@ -172,6 +172,7 @@ pub struct NodeState {
     /// Whether it runs without the majority rule. It may then be a voter, but does not tell.
     pub lacks_rule: bool,
     pub has_gap: bool,
+    pub reports_lost_values: bool,
     /// Whether it waits for nodes with saved values.
     pub awaits_nodes: bool,
     pub has_dropped_tombstones: bool,

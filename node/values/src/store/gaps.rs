@@ -45,6 +45,13 @@ impl Store {
         self.awaited_members(None)
     }
 
+    /// Whether `status` learns from this store that values were lost lately.
+    #[doc(hidden)]
+    pub fn reports_lost_values(&self) -> bool {
+        let now = self.now().unwrap_or_default();
+        self.with(|replica| replica.lost_values(now, self.copies())).flatten().is_some()
+    }
+
     /// How many keys have lost acknowledged writes in a merge at this store, because the other side of a partition has written the same key,
     /// or had the value that they took for absent. The owner of a key counts it once for each partition.
     pub fn lost_writes(&self) -> u64 {

@@ -129,13 +129,27 @@ impl Aftermath<'_> {
         let has_no_witness = |lost: &Operation| self.witnesses_of(lost, &trouble).is_empty();
         // The values of a second cluster close the gaps of the first one.
         let is_covered_up = self.run.has_second_cluster(self.episode);
-        let is_forgotten = self.writes_that_may_be(write).any(has_no_witness);
+        let is_forgotten = self.writes_that_may_be(write).any(has_no_witness)
+            || self.have_all_reporters_ended(&(write.time.end..status.time.start));
         let is_restored = limits::are_witnesses_behind_snapshots(self.run, &witnesses, &trouble, status);
         let rule = is_forgotten.then_some(Rule::Forgotten).or(is_covered_up.then_some(Rule::NewSeeds));
         let rule = rule.or(is_restored.then_some(Rule::RestoredMajority));
         findings.classify(Property::StatusTells, Subject::Miss(loss.miss).at(status.time.end), rule, || {
             format!("{} is lost, and the status says: {}", self.run.history.describe(loss.miss.write), status.summary)
         });
+    }
+
+    /// Whether nodes have reported lost values in a period, and each of these processes has ended within it.
+    fn have_all_reporters_ended(&self, period: &Period) -> bool {
+        let snapshots = self.run.history.during(period);
+        let last_report = |node: usize| {
+            let report = snapshots.windows(2).rfind(|pair| pair[0].nodes[node].reports_lost_values)?;
+            Some((node, report[1].at))
+        };
+        let has_ended =
+            |(node, at): &(usize, Duration)| self.run.ends_in(&(*at..period.end)).any(|end| end.node == *node);
+        let reports = Vec::from_iter(self.run.history.all_nodes().into_iter().filter_map(last_report));
+        !reports.is_empty() && reports.iter().all(has_ended)
     }
 
     /// Whether the key of a write has got another one during this episode.

@@ -130,6 +130,7 @@ impl Stage {
             has_vote: standing.has_vote,
             lacks_rule: node.host.calls().majority.is_none(),
             has_gap: store.is_some_and(|store| !store.gap_members().is_empty()),
+            reports_lost_values: store.is_some_and(Store::reports_lost_values),
             awaits_nodes: store.is_some_and(Store::is_awaiting_nodes),
             has_dropped_tombstones: store.is_some_and(|store| store.dropped_tombstones().deletions > 0),
             is_nearly_full: was_nearly_full || store.is_some_and(is_nearly_full),

@@ -150,6 +150,18 @@ fn a_value_is_lost_only_with_all_its_holders_at_once_and_the_status_says_so() {
 }
 
 #[test]
+fn a_reported_loss_is_forgotten_only_when_all_its_reporters_have_ended() {
+    let lose = |reporters| {
+        let lost = Story::of(DEFAULT).update(N1, "a").at(10).crash(HOLDERS).start(HOLDERS);
+        let reported = lost.at(12).change(reporters, |node| node.reports_lost_values = true);
+        reported.at(14).restart(&[N1]).at(20).read(N3, "").status(&[])
+    };
+    lose(&[N1]).assert_allowed_by(Rule::Forgotten);
+    lose(&[N1, N3]).assert_violates(Property::StatusTells);
+    lose(&[]).assert_violates(Property::StatusTells);
+}
+
+#[test]
 fn full_stores_excuse_no_silence_about_a_lost_merge() {
     let lost_after_counting = |keys| {
         let written = Story::of("nodes 3 ; options --memory 256KiB").fill(ALL).update(N1, "a").at(10);
