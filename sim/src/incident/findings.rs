@@ -108,7 +108,7 @@ described! {
         Interrupted: "work that a crash, a pause or a cut interrupts begins again",
         CrashedSide: "the writes of a side that has crashed behind a cut are missing until it returns",
         NewSeeds: "new nodes found a second cluster if discovery lists too few members of the first one",
-        EstimatedCount: "the number of keys with lost writes is an estimate if nodes join or leave in a partition",
+        EstimatedCount: "the number of keys with lost writes is an estimate if nodes join or leave in a partition, or pause",
         SlowDisk: "writes and elections wait for a slow disk",
         LateVolumes: "without the majority rule, nodes that mostly lack their volumes serve as an empty cluster, which gives way to the real one",
         SetAside: "after a restored snapshot or an operator's command, the files with the lost writes are kept and reported",

@@ -13,6 +13,9 @@ use crate::incident::history::{
 use crate::incident::script::{Command, DiskAction};
 use crate::incident::settings::Settings;
 
+/// The nodes may date the beginning of a pause this much too early.
+const PAUSE_DATED_WITHIN: Duration = Duration::from_secs(2);
+
 /// The history has the time of the simulation's last step, which may be this much behind a node's.
 const TIMERS_EXACT_TO: Duration = Duration::from_millis(4);
 /// How long new nodes wait for a silent seed.
@@ -94,6 +97,22 @@ pub(super) fn recounted_keys(run: &Circumstances<'_>, episode: &Period) -> u64 {
         Some((0..run.by_key.len()).filter(is_written).count() as u64)
     };
     returning.into_iter().filter_map(written_at_leave).sum()
+}
+
+/// How many keys the nodes may count although later writes have simply replaced earlier ones: those that were written
+/// just before a node was paused in this episode, and again during the pause. No node knows exactly when that began.
+pub(super) fn keys_written_around_pauses(run: &Circumstances<'_>, episode: &Period) -> u64 {
+    let of_node = |node: usize| run.history.periods(move |now| now.nodes[node].process == Process::Paused);
+    let periods = run.history.all_nodes().into_iter().flat_map(of_node);
+    let pauses = periods.filter(|(period, is_paused)| *is_paused && overlap(period, episode)).map(|(pause, _)| pause);
+    let is_written = |key: usize, period: &Period| {
+        run.operations_of(key).any(|(_, write)| write.may_have_written() && overlap(&write.time, period))
+    };
+    let count_keys = |pause: Period| {
+        let just_before = pause.start.saturating_sub(PAUSE_DATED_WITHIN)..pause.start;
+        (0..run.by_key.len()).filter(|key| is_written(*key, &just_before) && is_written(*key, &pause)).count() as u64
+    };
+    if run.settings.has_majority_rule { 0 } else { pauses.map(count_keys).sum() }
 }
 
 /// The episodes in which a majority of the voters that a reset has replaced serves again, out of reach of the reset node.

@@ -250,7 +250,9 @@ impl Aftermath<'_> {
         if counted == 0 {
             return findings.pass(Property::NoFalseLoss);
         }
-        let rule = (counted <= limits::recounted_keys(self.run, self.episode)).then_some(Rule::EstimatedCount);
+        let doubtful =
+            limits::recounted_keys(self.run, self.episode) + limits::keys_written_around_pauses(self.run, self.episode);
+        let rule = (counted <= doubtful).then_some(Rule::EstimatedCount);
         findings.classify(Property::NoFalseLoss, self.episode.end, rule, || {
             format!("the nodes count {counted} lost writes")
         });

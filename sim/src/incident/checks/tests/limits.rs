@@ -1,6 +1,7 @@
 //! The limits that the guarantees name, and their neighbours, which a node can detect.
 
 use super::*;
+use crate::incident::history::Process;
 
 const NEW: &[usize] = &[N4, N5];
 
@@ -83,6 +84,18 @@ fn only_a_node_that_has_left_during_a_partition_has_its_conflicts_counted_again(
     leave_and_return(conflict()).count_lost_writes(1).settle().assert_allowed_by(Rule::EstimatedCount);
     leave_and_return(conflict()).count_lost_writes(2).settle().assert_violates(Property::NoFalseLoss);
     leave_and_return(conflict().settle().at(20)).count_lost_writes(1).settle().assert_violates(Property::NoFalseLoss);
+}
+
+#[test]
+fn a_replaced_write_may_count_only_if_it_was_made_just_before_a_pause() {
+    let count_after_write_at = |second| {
+        let written = Story::of(DEFAULT).at(second).update(N1, "a").at(10);
+        let paused = written.change(&[N2], |node| node.process = Process::Paused).at(15).update(N1, "ab").at(20);
+        let resumed = paused.change(&[N2], |node| node.process = Process::Running);
+        resumed.count_lost_writes(1).settle().at(25).read(N1, "ab")
+    };
+    count_after_write_at(9).assert_allowed_by(Rule::EstimatedCount);
+    count_after_write_at(5).assert_violates(Property::NoFalseLoss);
 }
 
 #[test]
