@@ -83,6 +83,10 @@ impl MajorityState {
         now.as_nanos() < self.lease_until.load(Ordering::Acquire)
     }
 
+    pub(crate) fn has_never_had_lease(&self) -> bool {
+        self.lease_until.load(Ordering::Acquire) == 0
+    }
+
     /// When a majority was last known to be reachable.
     pub fn confirmed_at(&self) -> Instant {
         Instant::from_nanos(self.confirmed_at.load(Ordering::Acquire))

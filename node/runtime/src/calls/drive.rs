@@ -124,7 +124,12 @@ impl<'a> Driver<'a> {
                         () = calls.within(self.run_here()) => {}
                     }
                 }
-                Next::Send { attempt, to, outbound } => {
+                Next::Send { attempt, to, mut outbound } => {
+                    // Such a node cannot tell that it is cut off. So it asks a silent owner first, and its calls fail as
+                    // not executed, like those of any minority.
+                    if calls.majority.as_ref().is_some_and(|majority| majority.has_never_had_lease()) {
+                        outbound.idempotent = false;
+                    }
                     match calls.enqueue(state.now(), to, outbound, self.duplex.clone()) {
                         Ok((seq, report)) => self.pending = Some(PendingAttempt { attempt, report, to, seq }),
                         Err(proof) => self.call.report(&mut state, attempt, Report::Unsent(proof)),
