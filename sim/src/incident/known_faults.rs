@@ -28,6 +28,7 @@ known_faults! {
     StandInsTakeTheMajorityWithThem,
     LateVolumesHideTheirStandIns,
     StandInsMeetAMemberThatRemembers,
+    FirstEpochFillsATinyStore,
 }
 
 impl Display for KnownFault {
