@@ -138,6 +138,10 @@ impl<W> Replica<W> {
     }
 
     pub(crate) fn handle_segment(&mut self, now: Instant, from: Instance, body: &[u8]) -> Option<Receipt> {
+        // An owner refuses writes until the next receipt, so an outdated measurement must not make this store look full.
+        if self.stored.is_full_holder() {
+            self.recount_memory();
+        }
         let Mode::Epochs(epochs, _) = &mut self.mode else { return None };
         epochs.handle_segment(now, &mut self.stored, from, body)
     }

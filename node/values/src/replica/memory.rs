@@ -59,7 +59,7 @@ impl<W> Replica<W> {
         entries.budget.follow(entries.sums.memory(), other_bytes, resident_bytes);
     }
 
-    /// What a transfer had staged at the last measurement may be entries by now, and must not count twice.
+    /// Since the last measurement, logs may have been sent, and what a transfer had staged may have become entries.
     pub(super) fn recount_memory(&mut self) {
         let other_bytes = self.other_bytes();
         self.stored.entries.budget.lower_other_bytes(other_bytes);

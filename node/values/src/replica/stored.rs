@@ -11,11 +11,12 @@ use swimring_membership::{Instant, NodeId};
 use swimring_ring::KeyHash;
 
 use self::agenda::Agenda;
+use self::budget::Level;
 use self::cells::{Cells, Layout};
 use self::clock::HybridClock;
 use self::durability::Durability;
 use self::encoding::Item;
-use self::entries::{Change, Entries, Eviction, Evictions, KeyValue, StoreLimits};
+use self::entries::{Change, Entries, Eviction, Evictions, KeyValue, Room, StoreLimits};
 use self::past::Past;
 use self::reservations::Reservations;
 use self::tombstones::DroppedTombstones;
@@ -223,6 +224,13 @@ impl<W> Stored<W> {
     pub(super) fn makes_room(&self) -> bool {
         let Evictions { policy, exhausted_at, .. } = self.evictions;
         policy != Eviction::None && exhausted_at.is_none() && self.shares_room
+    }
+
+    /// Under epochs: whether owners have to stop the writes of which this store would get replicas.
+    pub(super) fn is_full_holder(&self) -> bool {
+        let one_more = Room { entries: 1, bytes: 0 };
+        let level = if self.makes_room() { Level::HalfReserve } else { Level::Clients };
+        !self.entries.fits_limits(one_more, Level::WholeReserve) || !self.entries.fits_budget(one_more, level)
     }
 
     /// Makes the memory for a key and a value.

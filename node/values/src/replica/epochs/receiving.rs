@@ -13,12 +13,11 @@ use super::message::{Message, Receipt, Segment};
 use super::stream::Inbound;
 use crate::replica::stored::Stored;
 use crate::replica::stored::arcs::{ArcId, Arcs, GROUPS};
-use crate::replica::stored::budget::Level;
 use crate::replica::stored::collection::Collection;
 use crate::replica::stored::copies::demanded_copies;
 use crate::replica::stored::counter::KEYS_WITH_KINDS;
 use crate::replica::stored::encoding::Item;
-use crate::replica::stored::entries::{Assembled, Change, Edited, Merged, Room, SavedEntry};
+use crate::replica::stored::entries::{Assembled, Change, Edited, Merged, SavedEntry};
 use crate::replica::stored::patch;
 use crate::replica::stored::positions::{Bundle, Position, PositionNote, Positions, Replacement};
 use crate::replica::transfer::Priority;
@@ -78,10 +77,7 @@ impl<W> Epochs<W> {
         }
         self.assert_invariants(stored);
         let Inbound { next, last_step: step, .. } = self.links[link_index].inbound;
-        let one_more = Room { entries: 1, bytes: 0 };
-        let entries = &stored.entries;
-        let level = if stored.makes_room() { Level::HalfReserve } else { Level::Clients };
-        let is_full = !entries.fits_limits(one_more, Level::WholeReserve) || !entries.fits_budget(one_more, level);
+        let is_full = stored.is_full_holder();
         let confirms = stored.durability.may_confirm(step);
         let saved_before = self.links[link_index].inbound.follow_disk(&stored.durability);
         Some(Receipt { time: stored.time(now), next, confirms, is_full, step, saved_before })
