@@ -28,7 +28,6 @@ known_faults! {
     StandInsTakeTheMajorityWithThem,
     LateVolumesHideTheirStandIns,
     StandInsMeetAMemberThatRemembers,
-    FirstEpochFillsATinyStore,
 }
 
 impl Display for KnownFault {

@@ -5,20 +5,17 @@ use std::time::Duration;
 use super::circumstances::Circumstances;
 use super::loss_rules::Case;
 use crate::incident::findings::{Breach, Property, Subject};
-use crate::incident::history::{NodeState, Operation, Outcome, Period, Volume};
+use crate::incident::history::{NodeState, Operation, Period, Volume};
 use crate::incident::known_faults::KnownFault;
 use crate::incident::script::Kind;
 
-/// An owner asks a full holder again after this time.
-const HOLDER_ASKED_AFTER: Duration = Duration::from_millis(250);
-
-/// All known faults are those of majority mode.
+/// All known faults are those of late volumes in majority mode.
 pub(super) fn recognise(run: &Circumstances<'_>, breach: &Breach) -> Option<KnownFault> {
-    if !run.settings.has_majority_rule {
+    if !run.settings.has_majority_rule || run.settings.requires_init {
         return None;
     }
-    let inquiry = Inquiry { run, property: breach.property, at: breach.evidence.at, subject: breach.evidence.subject };
-    inquiry.of_first_epoch().or_else(|| inquiry.of_late_volumes())
+    Inquiry { run, property: breach.property, at: breach.evidence.at, subject: breach.evidence.subject }
+        .of_late_volumes()
 }
 
 struct Inquiry<'a> {
@@ -43,17 +40,7 @@ impl<'a> Inquiry<'a> {
 }
 
 impl Inquiry<'_> {
-    /// A holder has said that it is full before the plan began, so no snapshot shows it.
-    fn of_first_epoch(&self) -> Option<KnownFault> {
-        let write = self.operation().filter(|_| self.property == Property::Serves)?;
-        let is_refused_at_start = write.outcome == Outcome::Full && write.time.end < HOLDER_ASKED_AFTER;
-        (self.run.settings.has_small_stores && is_refused_at_start).then_some(KnownFault::FirstEpochFillsATinyStore)
-    }
-
     fn of_late_volumes(&self) -> Option<KnownFault> {
-        if self.run.settings.requires_init {
-            return None;
-        }
         if self.is_due_to_interim_cluster() {
             return Some(KnownFault::EmptyVolumesFoundASecondCluster);
         }

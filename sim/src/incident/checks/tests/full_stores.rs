@@ -145,11 +145,3 @@ fn a_write_is_lost_if_the_last_read_misses_it_although_the_cluster_has_never_set
     unsettled().audit(N1, "").assert_violates(Property::ValueSurvives);
     unsettled().read(N1, "").assert_violates(Property::ReadsAreFresh);
 }
-
-#[test]
-fn a_refusal_without_a_full_store_is_known_only_at_the_very_start() {
-    let small = || Story::of(&format!("{MAJORITY} ; options --memory 384KiB"));
-    small().fail(N1, Outcome::Full).assert_shows(KnownFault::FirstEpochFillsATinyStore);
-    small().at(1).fail(N1, Outcome::Full).assert_is_new(Property::Serves);
-    Story::of(MAJORITY).fail(N1, Outcome::Full).assert_is_new(Property::Serves);
-}
