@@ -181,6 +181,7 @@ pub struct Majority {
     leaving_since: Option<Instant>,
     /// Whether this node wants no vote, because it may not take keys.
     abstains: bool,
+    disk_fails: bool,
     pace: Pace,
     store: StoreStatus,
     dropped: Dropped,
@@ -221,6 +222,7 @@ impl Majority {
             absent_since: None,
             leaving_since: None,
             abstains: false,
+            disk_fails: false,
             pace: Pace::default(),
             store: StoreStatus::default(),
             dropped: Dropped::default(),
@@ -273,6 +275,10 @@ impl Majority {
 
     pub(crate) fn set_abstains(&mut self, abstains: bool) {
         self.abstains = abstains;
+    }
+
+    pub(crate) fn set_disk_fails(&mut self, disk_fails: bool) {
+        self.disk_fails = disk_fails;
     }
 
     /// What has to be stored, if it has changed.
@@ -629,6 +635,7 @@ impl Majority {
             asks_to_own: view.owns(self.me) && !self.is_on_probation(),
             settled: self.state.lists.as_ref().map(Lists::settled_id),
             store: self.store,
+            disk_fails: self.disk_fails,
             ..Addendum::default()
         };
         Status {

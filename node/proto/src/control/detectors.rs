@@ -81,6 +81,7 @@ impl Control {
         self.gate.follow(&self.majority, &self.membership);
         self.follow_probation(now);
         self.majority.set_abstains(self.gate.refusal().is_some());
+        self.majority.set_disk_fails(self.reported.contains(Reason::DiskFails));
         let reasons = Reason::ALL.iter().copied().filter(|reason| self.detects(now, *reason)).collect();
         self.eligibility.follow(reasons);
 

@@ -69,6 +69,7 @@ fn the_epochs_in_a_message_keep_their_bytes() {
         asks_to_own: true,
         settled: Some(EpochId { era: 13, epoch: 14 }),
         store,
+        disk_fails: false,
     };
     let message = Message {
         kind: Kind::Poll(None),
@@ -91,7 +92,14 @@ fn the_epochs_in_a_message_keep_their_bytes() {
     let with_stake = Message { stake: Some(Stake { has_values: true, is_established: false }), ..message };
     let bytes = [&[67, 1, 56, 0][..], &bytes[4..], &[1, 1, 0]].concat();
     assert_eq!(with_stake.encode(), bytes);
-    assert_eq!(Message::decode(&bytes), Some(Ok(with_stake)));
+    assert_eq!(Message::decode(&bytes), Some(Ok(with_stake.clone())));
+
+    let mut with_failed_disk = with_stake;
+    with_failed_disk.status.addendum.disk_fails = true;
+    let of_empty_bequest = [0];
+    let bytes = [&[67, 1, 58, 0][..], &bytes[4..], &of_empty_bequest, &[1]].concat();
+    assert_eq!(with_failed_disk.encode(), bytes);
+    assert_eq!(Message::decode(&bytes), Some(Ok(with_failed_disk)));
 }
 
 #[test]

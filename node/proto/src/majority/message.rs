@@ -72,6 +72,9 @@ pub(super) struct Addendum {
     /// `None`: epochs are off.
     pub(super) settled: Option<EpochId>,
     pub(super) store: StoreStatus,
+    /// Whether it has given up its keys until its disk works again. It is appended last, since 0.1.7.
+    #[serde(skip)]
+    pub(super) disk_fails: bool,
 }
 
 impl Message {
@@ -84,16 +87,21 @@ impl Message {
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
+        let addendum = &self.status.addendum;
+        if addendum.disk_fails {
+            let fields = (self, addendum, &self.rider, self.stake, &self.bequest, addendum.disk_fails);
+            return envelope::encode(MAJORITY, &fields);
+        }
         if !self.bequest.is_empty() {
-            return envelope::encode(MAJORITY, &(self, &self.status.addendum, &self.rider, self.stake, &self.bequest));
+            return envelope::encode(MAJORITY, &(self, addendum, &self.rider, self.stake, &self.bequest));
         }
         if self.stake.is_some() {
-            return envelope::encode(MAJORITY, &(self, &self.status.addendum, &self.rider, self.stake));
+            return envelope::encode(MAJORITY, &(self, addendum, &self.rider, self.stake));
         }
-        if self.rider.is_none() && self.status.addendum == Addendum::default() {
+        if self.rider.is_none() && *addendum == Addendum::default() {
             return envelope::encode(MAJORITY, self);
         }
-        envelope::encode(MAJORITY, &(self, &self.status.addendum, &self.rider))
+        envelope::encode(MAJORITY, &(self, addendum, &self.rider))
     }
 
     /// `None` if the message is of another kind.
@@ -107,7 +115,8 @@ impl Message {
             ((message.status.addendum, message.rider), appended) = codec::decode_long_prefix(appended)?;
             message.stake = codec::decode_appended(&mut appended);
             if !appended.is_empty() {
-                (message.bequest, _) = codec::decode_long_prefix(appended)?;
+                (message.bequest, appended) = codec::decode_long_prefix(appended)?;
+                message.status.addendum.disk_fails = codec::decode_appended(&mut appended);
             }
         }
         let mut riders = message.rider.iter().chain(&message.status.addendum.accepted);

@@ -128,10 +128,13 @@ impl Majority {
         Some(lists.followed_by(List { epoch: epoch.saturating_add(1), ..wanted }).without_silent(silent))
     }
 
-    /// A single owner has no copies. Among three voters, a second one is worth waiting for. The owner also has to show that
-    /// it has outlived the others: if it were dead, only its own files could prove that it has acknowledged nothing.
+    /// A single owner has no copies. Among three voters that may soon own keys, a second one is worth waiting for. The owner
+    /// also has to show that it has outlived the others: if it were dead, only its own files could prove that it has
+    /// acknowledged nothing.
     fn may_own_alone(&self, view: &impl Electorate, owner: &Owner, voters: &[Voter]) -> bool {
-        let staying = voters.iter().filter(|voter| !view.is_draining(voter.node)).count();
+        let has_failed_disk = |node| self.heard.get(&node).is_some_and(|heard| heard.status.addendum.disk_fails);
+        let may_soon_own = |voter: &&Voter| !view.is_draining(voter.node) && !has_failed_disk(voter.node);
+        let staying = voters.iter().filter(may_soon_own).count();
         let answer = self.heard.get(&owner.process.node).filter(|_| self.status_of(owner.process).is_some());
         let is_alive = answer.zip(self.one_owner_since).is_some_and(|(answer, since)| answer.asked >= since);
         staying < VOTERS_ENOUGH && is_alive
