@@ -13,6 +13,7 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use swimring::membership::SHARDS_MAX;
 use swimring::server::admin::AdminAddress;
+use swimring::work::InvalidWork;
 use swimring_runtime::options::numbers::{seconds, whole};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::Semaphore;
@@ -86,6 +87,10 @@ pub(super) fn run(args: RunArgs) -> Result<ExitCode, Failure> {
     // A daily job would otherwise show a mistake only on the next day.
     program::check(Path::new(&args.command[0]))?;
     let name = args.work.clone().unwrap_or_else(|| name_of(&args.command));
+    // The node checks all other names, but its endpoint has no path for this one.
+    if name.is_empty() {
+        return Err(Failure::with(WRONG_USAGE)(InvalidWork::Name(name)));
+    }
     let explanation = args.timing.explain(&name).map_err(Failure::with(WRONG_USAGE))?;
     let query = args.query();
     let program = args.program();

@@ -309,6 +309,14 @@ fn first_words(testbed: &Testbed, variables: &[(&str, &str)]) -> Result<String, 
 }
 
 #[test]
+fn work_with_an_empty_name_is_refused() {
+    let output = swimring().args(["run", "--work", "", "--", "true"]).output().expect("it starts");
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(output.status.code(), Some(2), "{said}");
+    assert!(said.contains("is not a name for work"), "{said}");
+}
+
+#[test]
 fn a_job_whose_schedule_is_empty_or_misnamed_is_refused() {
     let testbed = Testbed::new();
     for (name, value) in [
