@@ -76,7 +76,7 @@ pub enum StartError {
         source: io::Error,
     },
     /// The state directory cannot be used.
-    #[error("cannot use the state directory {path}: {source}; choose another one with `--state` or `Builder::state`")]
+    #[error("cannot use the state directory {path}: {source}; {}", state_advice(source))]
     State {
         /// The directory.
         path: PathBuf,
@@ -207,6 +207,14 @@ impl Debug for StartError {
     }
 }
 
+/// A node that leaves a full disk for another directory loses its vote and the members that it remembers.
+fn state_advice(source: &io::Error) -> &'static str {
+    match source.kind() {
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => "free some space there",
+        _ => "choose another one with `--state` or `Builder::state`",
+    }
+}
+
 /// What helps if a port is taken. The operator names only one of a node's two ports, so two nodes on neighbouring
 /// ports collide.
 fn hint(source: &io::Error) -> &'static str {
@@ -216,5 +224,17 @@ fn hint(source: &io::Error) -> &'static str {
              same machine; choose the port with SWIMRING_LISTEN, `--listen` or `Builder::listen`"
         }
         _ => "",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_disk_is_no_reason_to_choose_another_state_directory() {
+        let message = |kind: io::ErrorKind| StartError::State { path: "state".into(), source: kind.into() }.to_string();
+        assert!(message(io::ErrorKind::StorageFull).ends_with("free some space there"));
+        assert!(message(io::ErrorKind::PermissionDenied).contains("choose another one"));
     }
 }
