@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# What `.ci/run` and `.ci/long` both do, each with its own build. They define `cargo_test`.
+# What `.ci/run` and `.ci/long` both do, each with its own build.
 
 fail() {
     echo "$*" >&2
@@ -19,24 +19,6 @@ need() {
     as_root apt-get update -qq
     as_root env DEBIAN_FRONTEND=noninteractive apt-get install -qq --no-install-recommends "$package"
     "$@"
-}
-
-# slow_tests [PATHSPEC...]: the names of the tests that are marked as slow.
-slow_tests() {
-    git grep --untracked -h -A1 -F '#[ignore = "slow"]' -- "${@:-*.rs}" | sed -En 's/.*fn ([a-z0-9_]+)\(.*/\1/p'
-}
-
-# run_slow_tests TARGET_OPTION PATHSPEC...: fails unless every one of them has run and passed.
-run_slow_tests() {
-    local targets=$1 names output passed
-    shift
-    names=$(slow_tests "$@")
-    output=$(mktemp)
-    # shellcheck disable=SC2086 # one argument for each name
-    cargo_test "$targets" --no-fail-fast -- --ignored $names | tee "$output"
-    passed=$(awk '/^test result: ok/ { sum += $4 } END { print sum }' "$output")
-    rm "$output"
-    [ "$passed" -eq "$(wc -l <<<"$names")" ] || fail "only $passed of these slow tests have run: $names"
 }
 
 # simulate FIRST_SEED COMMAND NAME:SEEDS...: runs so many seeds of each profile or family. COMMAND ends with its option.
