@@ -155,7 +155,7 @@ const OUTSIDE: [&str; 12] = [
 ];
 
 /// Files of the node that may use the operating system, and why.
-const MAY_USE_IT: [(&str, &str); 20] = [
+const MAY_USE_IT: [(&str, &str); 21] = [
     ("development/registry.rs", "how real processes on one machine find each other"),
     ("options/advertise.rs", "an option of a real process"),
     ("options/seed_file.rs", "an option of a real process"),
@@ -164,6 +164,7 @@ const MAY_USE_IT: [(&str, &str); 20] = [
     ("os/state_directory.rs", "`OperatingSystem`"),
     ("os/save_directory.rs", "`OperatingSystem`"),
     ("os/atomic_file.rs", "`OperatingSystem`"),
+    ("os/reserve.rs", "`OperatingSystem`"),
     ("os/cgroup.rs", "`OperatingSystem`"),
     ("credentials/identity.rs", "`OperatingSystem`"),
     ("credentials/identity_text.rs", "`OperatingSystem`"),

@@ -4,6 +4,7 @@ pub(crate) mod atomic_file;
 pub mod cgroup;
 #[doc(hidden)]
 pub mod file_limit;
+mod reserve;
 mod save_directory;
 #[doc(hidden)]
 pub mod socket_directory;

@@ -294,7 +294,9 @@ pub(crate) fn is_of_other_node(file: &[u8], id: NodeId) -> bool {
 
 fn write(directory: &dyn StateDirectory, stored: &Stored) -> io::Result<()> {
     let object = serde_json::to_vec(stored).map_err(io::Error::other)?;
-    directory.replace(FILE, &checksum::add(&object))
+    let file = checksum::add(&object);
+    // A failover may need the vote of a node whose values have filled its disk.
+    if stored.votes.is_some() { directory.replace_with_reserve(FILE, &file) } else { directory.replace(FILE, &file) }
 }
 
 #[cfg(test)]

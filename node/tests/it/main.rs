@@ -17,6 +17,7 @@ mod example;
 mod export;
 mod firewall;
 mod front;
+mod full_disk;
 mod harness;
 mod hostile;
 mod identities;

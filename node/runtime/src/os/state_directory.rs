@@ -11,6 +11,7 @@ use rustix::{
 };
 
 use super::atomic_file::replace;
+use super::reserve::Reserve;
 
 /// A state directory that this process has open, and no other.
 pub trait StateDirectory: Send + Sync {
@@ -25,6 +26,13 @@ pub trait StateDirectory: Send + Sync {
     /// # Errors
     /// If it cannot be written.
     fn replace(&self, name: &str, bytes: &[u8]) -> io::Result<()>;
+
+    /// Like [`replace`](Self::replace), but may set space aside, with which later calls succeed on a full disk. They may then
+    /// add spaces to the end of the file.
+    #[doc(hidden)]
+    fn replace_with_reserve(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
+        self.replace(name, bytes)
+    }
 
     /// Renames a file.
     ///
@@ -58,9 +66,27 @@ impl StateDirectory for Files {
         replace(&self.path.join(name), bytes, true)
     }
 
+    fn replace_with_reserve(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
+        let path = self.path.join(name);
+        let reserve = Reserve::of(&path);
+        match self.replace(name, bytes) {
+            Ok(()) => match reserve.provide_for(bytes.len()) {
+                // The file is stored, and the next call tries again to set space aside.
+                Err(problem) if is_full(&problem) => Ok(()),
+                provided => provided,
+            },
+            Err(problem) if is_full(&problem) && reserve.replace(bytes)? => Ok(()),
+            Err(problem) => Err(problem),
+        }
+    }
+
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         fs::rename(self.path.join(from), self.path.join(to))
     }
+}
+
+fn is_full(problem: &io::Error) -> bool {
+    matches!(problem.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
 /// Creates a state directory if it is missing, so that it survives a power cut.
