@@ -52,12 +52,14 @@ impl<W> Moving<W> {
         change: VersionRef,
         holders: &mut SmallVec<[NodeId; COPIES_MAX]>,
     ) {
-        let may_lack_room = holders.iter().any(|node| !self.peers[node].unfitting.is_empty());
+        // This node may be a holder itself, if it writes a key that it does not own.
+        let may_lack_room =
+            holders.iter().filter_map(|node| self.peers.get(node)).any(|peer| !peer.unfitting.is_empty());
         if may_lack_room
             && self.majority_time(now, stored).is_none()
             && let Some(entry) = stored.entries.get_by_number(change.group.into(), change.key)
         {
-            holders.retain(|node| !self.peers[&*node].has_no_room_for(stored, entry));
+            holders.retain(|node| !self.peers.get(node).is_some_and(|peer| peer.has_no_room_for(stored, entry)));
         }
     }
 }

@@ -27,6 +27,22 @@ fn entries_that_do_not_fit_into_one_message_are_all_copied() {
     assert_eq!(held.collect::<Vec<_>>(), [1_000, 1_000]);
 }
 
+/// A key-value service that only some members have writes in this way.
+#[test]
+fn a_write_at_the_holder_of_a_key_reaches_its_owner() {
+    let mut cluster = Cluster::new(2, 1, Trouble::Orderly);
+    let now = cluster.now;
+    let mut stores = cluster.nodes.iter_mut().filter_map(|node| node.store.as_mut());
+    let holder = stores.find(|store| store.access(key_hash(0)) == Access::Elsewhere).unwrap();
+    let options = WriteOptions { copies: 1, awaits_copies: true, ..WriteOptions::default() };
+    holder.put(now, key_hash(0), KeyValue::new(KEYS[0], b"value"), options).unwrap();
+    cluster.settle(true);
+    for node in &cluster.nodes[..2] {
+        let store = node.store.as_ref().unwrap();
+        assert!(store.entries().find(key_hash(0), KEYS[0]).is_some());
+    }
+}
+
 #[test]
 fn a_deleted_value_does_not_return_with_a_node_that_was_away_for_half_an_hour() {
     let mut cluster = Cluster::new(3, 2, Trouble::Crashes);
