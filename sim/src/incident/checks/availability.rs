@@ -4,7 +4,7 @@ use super::circumstances::{Circumstances, Phase, is_serving};
 use super::detection::{self, Change};
 use super::{full_stores, limits, slow_disks};
 use crate::incident::findings::{Findings, Property, Rule, Subject};
-use crate::incident::history::{Links, NodeState, Nodes, Operation, Outcome, Process, Snapshot, overlap};
+use crate::incident::history::{NodeState, Nodes, Operation, Outcome, Process, Snapshot, overlap};
 use crate::incident::script::Verb;
 
 /// Returns the failures that a rule allows.
@@ -63,12 +63,17 @@ fn check_ejections(run: &Circumstances<'_>, findings: &mut Findings) {
 
 /// Whether a node is stuck, or lacks calls with most of the nodes that it has gossip with.
 fn is_impaired(now: &Snapshot, node: usize) -> bool {
-    let is_open = |other: usize, closed: fn(&Links) -> &Nodes| {
-        !closed(&now.nodes[node].links).contains(&other) && !closed(&now.nodes[other].links).contains(&node)
-    };
-    let others = (0..now.nodes.len()).filter(|other| *other != node && is_open(*other, |links| &links.without_gossip));
-    let blocked = others.clone().filter(|other| !is_open(*other, |links| &links.without_calls));
+    let others = (0..now.nodes.len()).filter(|other| *other != node && have_gossip(now, node, *other));
+    let blocked = others.clone().filter(|other| !have_calls(now, node, *other));
     now.nodes[node].process == Process::Stuck || 2 * blocked.count() > others.count()
+}
+
+fn have_gossip(now: &Snapshot, one: usize, other: usize) -> bool {
+    !now.nodes[one].links.without_gossip.contains(&other) && !now.nodes[other].links.without_gossip.contains(&one)
+}
+
+fn have_calls(now: &Snapshot, one: usize, other: usize) -> bool {
+    !now.nodes[one].links.without_calls.contains(&other) && !now.nodes[other].links.without_calls.contains(&one)
 }
 
 fn rule_for(run: &Circumstances<'_>, changes: &[Change], operation: &Operation) -> Option<Rule> {
@@ -96,7 +101,7 @@ fn rule_for(run: &Circumstances<'_>, changes: &[Change], operation: &Operation) 
         _ if is_job_in_gap(run, operation) => Some(Rule::Gap),
         _ if at_some_time(lacks_readiness) => Some(Rule::NotReady),
         _ if changes.iter().any(|change| change.affects(run, operation)) => Some(Rule::Detection),
-        _ if at_some_time(limits_ejection) => Some(Rule::EjectionLimit),
+        _ if at_some_time(limits_ejection) || at_some_time(has_only_stuck_relays) => Some(Rule::EjectionLimit),
         _ if run.settings.has_majority_rule && at_some_time(has_single_owner) => Some(Rule::AwaitsMembers),
         _ if at_some_time(has_poor_link) => Some(Rule::PoorLink),
         _ if follows_change(run.settings.recovery()) && run.phases.iter().any(is_alone) => Some(Rule::Isolation),
@@ -130,11 +135,22 @@ fn limits_ejection(now: &Snapshot, caller: usize, _holders: &[usize]) -> bool {
     let (impaired, healthy): (Nodes, Nodes) = members.iter().partition(|member| is_impaired(now, **member));
     let ejected = now.nodes_with(|node| node.is_ejected).len();
     let lacks_accusers = |member: &usize| {
-        let hears = |from: usize, to: usize| !now.nodes[from].links.without_gossip.contains(&to);
-        let accusers = healthy.iter().filter(|other| hears(**other, *member) && hears(*member, **other));
+        let accusers = healthy.iter().filter(|other| have_gossip(now, **other, *member));
         now.nodes[*member].process != Process::Stuck && accusers.count() < 2
     };
     !impaired.is_empty() && impaired.len() + ejected > healthy.len() || impaired.iter().any(lacks_accusers)
+}
+
+/// Whether the caller is cut off from a member, and all nodes between them are stuck. These still pass on gossip, but no calls.
+/// So the member is blocked for the caller, and nobody can confirm that.
+fn has_only_stuck_relays(now: &Snapshot, caller: usize, _holders: &[usize]) -> bool {
+    let mut blocked = now.nodes[caller].present.iter().filter(|member| !have_calls(now, caller, **member));
+    blocked.any(|member| {
+        let mut relays = now.nodes_with(|node| node.process.exists());
+        relays.retain(|node| ![caller, *member].contains(node));
+        relays.retain(|node| have_gossip(now, caller, *node) && have_gossip(now, *node, *member));
+        !relays.is_empty() && relays.iter().all(|relay| now.nodes[*relay].process == Process::Stuck)
+    })
 }
 
 /// Whether the caller is all that is left of a majority in which the other member is ejected.

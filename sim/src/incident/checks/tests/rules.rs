@@ -72,6 +72,20 @@ fn a_blocked_member_may_stay_unless_two_others_can_accuse_it() {
 }
 
 #[test]
+fn a_broken_link_fails_calls_only_while_all_its_relays_are_stuck() {
+    let broken_link = |nodes| {
+        Story::of(nodes).change(&[N1], |node| {
+            node.links.without_gossip = [N3].into();
+            node.links.without_calls = [N3].into();
+        })
+    };
+    let with_stuck_relay = |nodes| broken_link(nodes).change(&[N2], |node| node.process = Process::Stuck);
+    with_stuck_relay("nodes 3").at(40).fail(N1, Outcome::Unknown).assert_allowed_by(Rule::EjectionLimit);
+    with_stuck_relay("nodes 4").at(40).fail(N1, Outcome::Unknown).assert_violates(Property::Serves);
+    broken_link("nodes 3").at(40).fail(N1, Outcome::Unknown).assert_violates(Property::Serves);
+}
+
+#[test]
 fn a_poor_link_fails_no_call_between_other_nodes() {
     let lossy = || Story::of("nodes 4").change(&[N3], |node| node.links.poor = [N4].into()).at(40);
     lossy().fail(N3, Outcome::Unknown).assert_allowed_by(Rule::PoorLink);
