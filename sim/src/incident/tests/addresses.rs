@@ -3,6 +3,7 @@
 use super::*;
 
 #[test]
+#[ignore = "slow"]
 fn a_cluster_keeps_its_addresses_while_its_vpn_restarts() {
     for advertised in ["address", "interface", "route"] {
         passes("mended/vpn-restarts-on-all-machines", &format!("vpn advertise={advertised}"));

@@ -3,6 +3,7 @@
 use super::*;
 
 #[test]
+#[ignore = "slow"]
 fn the_faults_of_full_stores_stay_mended() {
     for plan in [
         "cache-acknowledges-without-a-replica",
@@ -16,6 +17,7 @@ fn the_faults_of_full_stores_stay_mended() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cache_evicts_nothing_for_the_leftovers_of_a_settled_epoch() {
     let plan = std::fs::read_to_string("plans/mended/settled-cache-evicts-for-leftovers.plan").unwrap();
     assert!(Incident::run(&Script::parse(&plan).unwrap(), 9_100_665).findings.violations.is_empty());

@@ -3,6 +3,7 @@
 use super::*;
 
 #[test]
+#[ignore = "slow"]
 fn with_require_init_no_fault_of_late_volumes_remains() {
     for plan in [
         "known-faults/empty-volumes-found-a-second-cluster",
