@@ -1,8 +1,8 @@
 //! Disk space that is set aside, so that a file can still be replaced atomically when the disk is full.
 //!
-//! The reserve consists of two files. On a full disk, one of them is overwritten, which needs no new blocks, and then gets
-//! the name of the replaced file as a second link. They take turns, so the current content is never overwritten. A file
-//! system that copies on write needs new blocks anyway, so the reserve does not help there.
+//! The reserve consists of two files. On a full disk, one of them is overwritten, which needs no new blocks, and then swaps
+//! names with the replaced file. The first such swap leaves a spare that is too short, which is why there is a second one.
+//! A file system that copies on write needs new blocks anyway, so the reserve does not help there.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -39,15 +39,24 @@ impl<'a> Reserve<'a> {
 
     /// Replaces the file without taking new space. Returns false if the reserve has no room for these bytes.
     pub(super) fn replace(&self, bytes: &[u8]) -> io::Result<bool> {
+        if !self.path.try_exists()? {
+            return Ok(false);
+        }
         let has_room = |spare: &PathBuf| unused_length(spare).is_some_and(|length| length >= bytes.len());
         let Some(spare) = self.spares().into_iter().find(has_room) else { return Ok(false) };
         // If the last replacement ended before its sync, a power cut could still give this spare the file's name again.
         sync_directory_of(self.path)?;
         overwrite(&spare, bytes)?;
-        let beside = vacant_path_beside(self.path)?;
-        fs::hard_link(&spare, &beside)?;
-        move_into_place(&beside, self.path)?;
+        self.swap_with(&spare)?;
         Ok(true)
+    }
+
+    /// The file exists at all times. No link remains, through which a restored spare would overwrite the file.
+    fn swap_with(&self, spare: &Path) -> io::Result<()> {
+        let replaced = vacant_path_beside(self.path)?;
+        fs::hard_link(self.path, &replaced)?;
+        fs::rename(spare, self.path)?;
+        move_into_place(&replaced, spare)
     }
 
     fn spares(&self) -> [PathBuf; 2] {
@@ -89,26 +98,46 @@ mod tests {
     use std::os::unix::fs::{PermissionsExt, symlink};
 
     use super::*;
+    use crate::os::atomic_file;
 
     fn content(path: &Path) -> String {
         fs::read_to_string(path).unwrap().trim_end().into()
     }
 
     #[test]
-    fn the_spares_take_turns_and_the_current_version_is_never_overwritten() {
+    fn the_reserved_files_take_turns_and_the_current_version_is_never_overwritten() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("state.json");
+        let reserve = Reserve::of(&path);
+        atomic_file::replace(&path, b"first", true).unwrap();
+        reserve.provide_for(5).unwrap();
+        let inode = |file: &Path| fs::metadata(file).unwrap().ino();
+        let [one, other] = reserve.spares();
+        let existing = [inode(&path), inode(&one), inode(&other)];
+        for version in ["the second", "a longer third", "4", "the fifth, which is the longest", "the sixth"] {
+            let replaced = inode(&path);
+            assert!(reserve.replace(version.as_bytes()).unwrap());
+            assert_eq!(content(&path), version);
+            assert_ne!(inode(&path), replaced);
+            assert!(existing.contains(&inode(&path)));
+            assert_eq!(fs::metadata(&path).unwrap().mode() & 0o777, 0o600);
+        }
+    }
+
+    #[test]
+    fn a_backup_can_be_copied_over_a_directory_whose_reserve_is_in_use() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("state.json");
         let reserve = Reserve::of(&path);
         fs::write(&path, "first").unwrap();
         reserve.provide_for(5).unwrap();
-        let inodes = reserve.spares().map(|spare| fs::metadata(spare).unwrap().ino());
-        for (turn, version) in ["the second", "third", "4", "a longer fifth"].into_iter().enumerate() {
-            assert!(reserve.replace(version.as_bytes()).unwrap());
-            assert_eq!(content(&path), version);
-            let metadata = fs::metadata(&path).unwrap();
-            assert_eq!(metadata.ino(), inodes[turn % 2]);
-            assert_eq!(metadata.mode() & 0o777, 0o600);
+        let [one, other] = reserve.spares();
+        let backup = [&path, &one, &other].map(|file| (file, fs::read(file).unwrap()));
+        assert!(reserve.replace(b"second").unwrap());
+        for (file, bytes) in backup {
+            fs::write(file, bytes).unwrap();
         }
+        assert_eq!(content(&path), "first");
     }
 
     #[test]
@@ -143,11 +172,12 @@ mod tests {
             let other = directory.path().join("other");
             create_filled(&other, 4 * HEADROOM).unwrap();
             let reserve = Reserve::of(&path);
+            fs::write(&path, "first").unwrap();
             spoil(&other, &reserve.spares()[0]);
             assert!(!reserve.replace(b"secret").unwrap());
             reserve.provide_for(6).unwrap();
             assert!(reserve.replace(b"secret").unwrap());
-            assert_eq!(content(&reserve.spares()[0]), "secret");
+            assert_eq!(content(&path), "secret");
             assert_eq!(content(&other), "");
         }
     }
