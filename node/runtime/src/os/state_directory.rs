@@ -72,7 +72,11 @@ impl StateDirectory for Files {
         match self.replace(name, bytes) {
             Ok(()) => match reserve.provide_for(bytes.len()) {
                 // The file is stored, and the next call tries again to set space aside.
-                Err(problem) if is_full(&problem) => Ok(()),
+                Err(problem) if is_full(&problem) => {
+                    let directory = self.path.display();
+                    tracing::warn!(%directory, %problem, "cannot reserve space for votes; free some space on this disk");
+                    Ok(())
+                }
                 provided => provided,
             },
             Err(problem) if is_full(&problem) && reserve.replace(bytes)? => Ok(()),
