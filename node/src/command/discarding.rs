@@ -105,14 +105,18 @@ fn cost_of_resume(status: &Status) -> String {
 }
 
 fn cost_of_give_up(status: &Status) -> String {
-    match listed(&gap_members(status)) {
-        None => "No member reports missing values, so this discards nothing unless that changes.".into(),
-        Some(absent) if obeys_majority(status) => final_loss(&absent),
-        Some(absent) => format!(
-            "This declares the values lost that only {absent} had. Values that were written under their keys meanwhile \
-             replace them permanently."
-        ),
+    // The order also ends the gaps that a store finds only after it has loaded its files.
+    if gap_members(status).is_empty() && !status.members.iter().any(is_loading) {
+        return "No member reports missing values, so this discards nothing unless that changes.".into();
     }
+    let absent = listed(&awaited(status)).unwrap_or("absent nodes".into());
+    if obeys_majority(status) {
+        return final_loss(&absent);
+    }
+    format!(
+        "This declares the values lost that only {absent} had. Values that were written under their keys meanwhile \
+         replace them permanently."
+    )
 }
 
 fn final_loss(absent: &str) -> String {
@@ -144,6 +148,11 @@ fn obeys_majority(status: &Status) -> bool {
 
 fn data_of(member: &MemberStatus) -> Option<&DataCounts> {
     member.report.basics.as_ref()?.data.as_ref()
+}
+
+fn is_loading(member: &MemberStatus) -> bool {
+    let saving = data_of(member).and_then(|data| data.saving.as_ref());
+    saving.is_some_and(|saving| saving.is_loading)
 }
 
 fn names_of(status: &Status, is_meant: fn(&MemberStatus) -> bool) -> BTreeSet<&String> {

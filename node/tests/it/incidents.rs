@@ -5,7 +5,7 @@ use std::time::Duration;
 use rustix::process::Signal;
 
 use crate::cuts::{send_command, start};
-use crate::harness::{Node, Testbed, eventually, text, wait_for_agreement, wait_until};
+use crate::harness::{Node, Testbed, eventually, free_udp_address, text, wait_for_agreement, wait_until};
 
 /// An operator should know the cause after this time.
 const KNOWN_WITHIN: Duration = Duration::from_secs(10);
@@ -58,6 +58,19 @@ fn values_that_died_with_two_members_are_missed_until_an_operator_gives_them_up(
 
     assert_eq!(a.run(&["data", "give-up"]).status.code(), Some(0));
     eventually("the gaps are gone", KNOWN_WITHIN, || (!has_gaps()).then_some(()));
+}
+
+#[test]
+fn give_up_warns_of_a_loss_at_a_node_that_has_not_loaded_its_values_yet() {
+    let testbed = Testbed::new();
+    let values = testbed.path_to("values");
+    let silent_seeds = [(); 2].map(|()| free_udp_address().to_string());
+    let options = ["--majority", "--expect", "3", "--save", &values];
+    let waiting = testbed.start_with("a", "a", &silent_seeds, &options).expect("the node starts");
+
+    let (code, output) = waiting.ask(&["data", "give-up"]);
+    assert_eq!(code, Some(0), "{output}");
+    assert!(output.contains("This discards the writes that only absent nodes had"), "{output}");
 }
 
 #[test]
