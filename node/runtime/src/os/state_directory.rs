@@ -2,6 +2,8 @@
 
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::{env, fs, io};
 
 #[cfg(unix)]
@@ -46,6 +48,8 @@ pub(super) struct Files {
     path: PathBuf,
     /// Released when this value is dropped.
     _lock: fs::File,
+    /// Whether the last attempt to set space aside found the disk full.
+    lacks_reserve: AtomicBool,
 }
 
 impl Files {
@@ -53,7 +57,19 @@ impl Files {
     /// [`WouldBlock`](io::ErrorKind::WouldBlock).
     pub(super) fn open(path: &Path) -> io::Result<Self> {
         create(path)?;
-        Ok(Self { path: path.into(), _lock: lock(&path.join("lock"))? })
+        Ok(Self { path: path.into(), _lock: lock(&path.join("lock"))?, lacks_reserve: AtomicBool::new(false) })
+    }
+
+    /// A full disk is no error here: the file is stored, and the next write tries again.
+    fn set_aside(&self, reserve: &Reserve<'_>, length: usize) -> io::Result<()> {
+        let provided = reserve.provide_for(length);
+        let lacks_reserve = provided.as_ref().is_err_and(is_full);
+        let has_warned = self.lacks_reserve.swap(lacks_reserve, Relaxed);
+        if lacks_reserve && !has_warned {
+            let directory = self.path.display();
+            tracing::warn!(%directory, "the disk is too full to reserve space for votes: free some space");
+        }
+        if lacks_reserve { Ok(()) } else { provided }
     }
 }
 
@@ -70,15 +86,7 @@ impl StateDirectory for Files {
         let path = self.path.join(name);
         let reserve = Reserve::of(&path);
         match self.replace(name, bytes) {
-            Ok(()) => match reserve.provide_for(bytes.len()) {
-                // The file is stored, and the next call tries again to set space aside.
-                Err(problem) if is_full(&problem) => {
-                    let directory = self.path.display();
-                    tracing::warn!(%directory, %problem, "cannot reserve space for votes; free some space on this disk");
-                    Ok(())
-                }
-                provided => provided,
-            },
+            Ok(()) => self.set_aside(&reserve, bytes.len()),
             Err(problem) if is_full(&problem) && reserve.replace(bytes)? => Ok(()),
             Err(problem) => Err(problem),
         }
