@@ -152,7 +152,7 @@ pub struct NodeState {
     pub holds_requests: bool,
     pub is_cordoned: bool,
     pub is_ejected: bool,
-    /// Whether it is meant to have neither keys nor a vote: it has no weight, or could not follow epochs.
+    /// Whether it is meant to have no keys: it has no weight or no room, or could not follow epochs.
     pub is_bystander: bool,
     /// The members that it considers neither dead nor ejected, itself included.
     pub present: Nodes,

@@ -94,24 +94,29 @@ pub(super) fn check(run: &Circumstances<'_>, findings: &mut Findings) {
 
 /// The check of recovery believes what the nodes say of their votes.
 fn check_votes(run: &Circumstances<'_>, findings: &mut Findings) {
-    let ready_if_settled =
-        |now: &Snapshot| now.nodes_with(|node| now.is_settled && node.is_ready && !node.is_bystander);
-    for (period, ready) in run.history.periods(ready_if_settled) {
+    let must_vote = |node: &NodeState| node.is_ready && !node.is_bystander || waits_for_room(node);
+    let may_vote = |node: &NodeState| node.process.exists() && !node.is_bystander || waits_for_room(node);
+    let electorate_if_settled = |now: &Snapshot| now.nodes_with(|node| now.is_settled && must_vote(node));
+    for (period, electorate) in run.history.periods(electorate_if_settled) {
         let due = voters_follow_by(run, &period);
-        if ready.is_empty() || period.end <= due {
+        if electorate.is_empty() || period.end <= due {
             continue;
         }
         let now = &run.history.during(&(due..period.end))[0];
-        let running = now.nodes_with(|node| node.process.exists() && !node.is_bystander).len();
         // A node without the rule does not tell of its vote, but the others count it.
-        let plausible = ready.len()..=running.max(VOTERS_KEPT);
-        for node in ready.into_iter().filter(|node| !now.nodes[*node].lacks_rule) {
+        let plausible = electorate.len()..=now.nodes_with(may_vote).len().max(VOTERS_KEPT);
+        for node in electorate.into_iter().filter(|node| !now.nodes[*node].lacks_rule) {
             let NodeState { has_vote, voters, .. } = now.nodes[node];
             findings.check(Property::VotersFollow, due, has_vote && plausible.contains(&voters), || {
                 format!("{} has no vote, or its {voters} voters are not the members", run.history.name(node))
             });
         }
     }
+}
+
+/// Such a node takes no keys. It still has a weight, and therefore a vote.
+fn waits_for_room(node: &NodeState) -> bool {
+    node.reason.as_deref() == Some("no_room")
 }
 
 fn check_sides(run: &Circumstances<'_>, phase: &Phase, late: &Period, findings: &mut Findings) {

@@ -111,6 +111,22 @@ fn the_vote_of_an_owner_without_the_rule_shows_in_the_count_of_the_others() {
 }
 
 #[test]
+fn a_node_without_room_has_a_vote_and_one_without_weight_has_none() {
+    let with_bystander = |reason: Option<&str>| {
+        Story::of("nodes 5 ; options --expect 5 --majority").change(&[N5], |node| {
+            node.is_bystander = true;
+            node.is_ready = reason.is_none();
+            node.reason = reason.map(Into::into);
+        })
+    };
+    let all = &[N1, N2, N3, N4, N5];
+    assert!(with_bystander(Some("no_room")).count_voters(all, 5).at(20).findings().violations.is_empty());
+    with_bystander(Some("no_room")).count_voters(all, 4).at(20).assert_violates(Property::VotersFollow);
+    assert!(with_bystander(None).count_voters(all, 4).at(20).findings().violations.is_empty());
+    with_bystander(None).count_voters(all, 5).at(20).assert_violates(Property::VotersFollow);
+}
+
+#[test]
 fn the_other_side_takes_no_write_away_that_its_own_side_may_have_deleted() {
     let merged = |story: Story| story.delete(N1).settle().at(30).read(N1, "");
     let written = || reset_behind_a_cut().update(N2, "a");
