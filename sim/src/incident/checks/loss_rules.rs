@@ -236,7 +236,7 @@ impl<'a> Case<'a> {
             states.any(|node| !is_serving(node) || node.lacks_volume())
         };
         let may_serve_in_gap = !self.run.settings.has_majority_rule || !self.reader.is_done();
-        if self.write.verb == Verb::Delete && self.may_be_refilled() {
+        if self.write.verb == Verb::Delete && (self.may_be_refilled() || self.may_be_refilled_by_leaver()) {
             Some(Rule::OldFiles)
         } else if self.is_saved_by_no_node() {
             Some(Rule::LastSecond)
@@ -372,6 +372,22 @@ impl<'a> Case<'a> {
     fn is_below_mount_point(&self, node: usize) -> bool {
         let is_running_without = |now: &Snapshot| now.nodes[node].process.exists() && now.nodes[node].lacks_volume();
         self.run.around(&self.write.time).iter().any(is_running_without) && !self.run.last().nodes[node].lacks_volume()
+    }
+
+    /// Whether an earlier holder had left before the deletion, and has returned into a gap after the tombstone has expired.
+    fn may_be_refilled_by_leaver(&self) -> bool {
+        let history = self.run.history;
+        let deleted_at = self.write.time.start;
+        let without_tombstone = deleted_at + TOMBSTONE_LASTS..self.period.end;
+        let returns_into_gap = |node: usize| {
+            let absences = history.periods(|now| now.nodes[node].process == Process::Left);
+            let absence = absences.iter().find(|(period, has_left)| *has_left && period.contains(&deleted_at));
+            let returned_at = absence.map(|(period, _)| period.end).filter(|at| without_tombstone.contains(at));
+            let episode = returned_at.and_then(|at| self.run.episodes_in(&(at..self.period.end)).next());
+            episode.is_some_and(|episode| history.during(&episode).iter().any(|now| now.nodes[node].has_gap))
+        };
+        let earlier_holders = self.run.holders_in(&(Duration::ZERO..deleted_at), self.key);
+        !self.run.settings.has_majority_rule && earlier_holders.into_iter().flatten().copied().any(returns_into_gap)
     }
 
     /// Whether files were spoilt, and the cluster has served without the tombstone.

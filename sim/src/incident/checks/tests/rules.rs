@@ -227,6 +227,21 @@ fn old_files_bring_a_value_back_only_if_no_holder_has_its_tombstone() {
 }
 
 #[test]
+fn a_node_that_has_left_brings_a_value_back_only_into_a_gap_and_after_the_tombstone() {
+    let returned = |options, node, second, has_gap| {
+        let deleted = Story::of(options).update(N1, "a").leave(&[node]).settle().at(10).delete(N1);
+        let started = deleted.at(second).start(&[node]).change(&[node], |state| state.has_gap = has_gap);
+        started.change(&[node], |state| state.has_gap = false).settle().at(second + 10).read(N1, "a")
+    };
+    returned(SAVING, N2, 140, true).assert_allowed_by(Rule::OldFiles);
+    returned(SAVING, N2, 140, false).assert_violates(Property::DeletionSurvives);
+    returned(SAVING, N2, 120, true).assert_violates(Property::DeletionSurvives);
+    returned(SAVING, N3, 140, true).assert_violates(Property::DeletionSurvives);
+    returned(DEFAULT, N2, 140, true).assert_violates(Property::DeletionSurvives);
+    returned(SYNCED, N2, 140, true).assert_violates(Property::Linearizable);
+}
+
+#[test]
 fn a_lock_outlives_its_expiry_only_if_most_clocks_are_wrong_at_a_restart() {
     let behind = |nodes| Story::of(SAVING).kind(Kind::Lock).update(N1, "a").step("clock behind=1h", nodes).at(10);
     behind(&[N1, N2]).restart(ALL).at(40).read(N1, "a").assert_allowed_by(Rule::WrongClocks);
