@@ -2,7 +2,7 @@
 
 use super::circumstances::{Circumstances, Phase, is_serving};
 use super::detection::{self, Change};
-use super::{full_stores, limits, slow_disks};
+use super::{full_stores, limits, probation, slow_disks};
 use crate::incident::findings::{Findings, Property, Rule, Subject};
 use crate::incident::history::{NodeState, Nodes, Operation, Outcome, Process, Snapshot, overlap};
 use crate::incident::script::Verb;
@@ -168,7 +168,8 @@ fn has_poor_link(snapshot: &Snapshot, caller: usize, holders: &[usize]) -> bool 
 }
 
 fn check_recovery(run: &Circumstances<'_>, phase: &Phase, findings: &mut Findings) {
-    let due = phase.period.start + run.settings.recovery() + slow_disks::failover_delay(run, &phase.period);
+    let usually_due = phase.period.start + run.settings.recovery() + slow_disks::failover_delay(run, &phase.period);
+    let due = usually_due + probation::repeated_term(run, usually_due);
     let snapshots = run.history.during(&(phase.period.start..due.min(phase.period.end)));
     let Some(last) = snapshots.last() else { return };
     if snapshots.iter().skip(1).chain([last]).any(|snapshot| snapshot.is_settled) {
@@ -195,7 +196,7 @@ fn check_recovery(run: &Circumstances<'_>, phase: &Phase, findings: &mut Finding
         let unready = last.nodes_with(|node| node.process.exists() && !is_serving(node)).len();
         format!(
             "the nodes have not settled {} s after the last fault, and {unready} are not ready",
-            run.settings.recovery().as_secs()
+            (due - phase.period.start).as_secs()
         )
     });
 }

@@ -13,6 +13,9 @@ const WAITING_SHARE_MAX: f64 = 0.05;
 const RECURS_WITHIN: Duration = Duration::from_secs(50);
 /// A link that is up for less may fail again before its node has heard of its removal.
 const UP_MIN: Duration = Duration::from_secs(3);
+/// A probation that ended earlier does not prolong the next one.
+const FORGIVEN_AFTER: Duration = Duration::from_secs(600);
+const TERM_MAX: Duration = Duration::from_secs(300);
 
 pub(super) fn check(run: &Circumstances<'_>, findings: &mut Findings) {
     for node in run.history.all_nodes() {
@@ -26,9 +29,25 @@ pub(super) fn check(run: &Circumstances<'_>, findings: &mut Findings) {
     }
 }
 
+/// How long the probations at a moment may last, if their nodes have served one before. Each is twice as long as the last.
+pub(super) fn repeated_term(run: &Circumstances<'_>, at: Duration) -> Duration {
+    let term_of = |node: usize| {
+        let probations = probations_of(run, node);
+        let present = probations.iter().find(|probation| probation.contains(&at))?;
+        let counts = |earlier: &&Period| (earlier.end..earlier.end + FORGIVEN_AFTER).contains(&present.start);
+        let served = probations.iter().filter(counts).map(|earlier| earlier.end - earlier.start).max()?;
+        Some(TERM_MAX.min(2 * served))
+    };
+    run.history.all_nodes().into_iter().filter_map(term_of).max().unwrap_or_default()
+}
+
+fn probations_of(run: &Circumstances<'_>, node: usize) -> Vec<Period> {
+    let periods = run.history.periods(|now| now.nodes[node].reason.as_deref() == Some("flapping"));
+    periods.into_iter().filter_map(|(period, is_on_probation)| is_on_probation.then_some(period)).collect()
+}
+
 fn check_fairness(run: &Circumstances<'_>, node: usize, findings: &mut Findings) {
-    let probations = run.history.periods(|now| now.nodes[node].reason.as_deref() == Some("flapping"));
-    for (probation, _) in probations.into_iter().filter(|(_, is_on_probation)| *is_on_probation) {
+    for probation in probations_of(run, node) {
         let earlier = run.phases.iter().filter(|phase| phase.period.start < probation.start);
         let troubles = Vec::from_iter(earlier.map(|phase| trouble_of(phase, node)));
         let outages = troubles.chunk_by(Trouble::eq).filter(|outage| outage[0] == Trouble::Outage).count();

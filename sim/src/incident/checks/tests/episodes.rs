@@ -1,6 +1,7 @@
 //! A fault excuses nothing that goes wrong after the cluster has recovered from it.
 
 use super::*;
+use crate::incident::history::{Links, NodeState};
 use crate::incident::script::Kind;
 
 const RESET: &str = "run majority reset";
@@ -124,6 +125,26 @@ fn a_node_without_room_has_a_vote_and_one_without_weight_has_none() {
     with_bystander(Some("no_room")).count_voters(all, 4).at(20).assert_violates(Property::VotersFollow);
     assert!(with_bystander(None).count_voters(all, 4).at(20).findings().violations.is_empty());
     with_bystander(None).count_voters(all, 5).at(20).assert_violates(Property::VotersFollow);
+}
+
+#[test]
+fn only_a_repeated_probation_delays_the_recovery() {
+    let begin_probation = |node: &mut NodeState| {
+        node.is_ready = false;
+        node.reason = Some("flapping".into());
+    };
+    let flap = |story: Story| {
+        story.cut(&[N3]).change(ALL, |node| node.links = Links::default()).change(&[N3], begin_probation)
+    };
+    let recovers_in_time = |story: Story, began: u64, length: u64| {
+        let served = flap(story.at(began)).at(began + length).change(&[N3], |node| node.reason = None);
+        !served.settle().findings().broken.contains_key(&Property::Recovers)
+    };
+    let after_one_of_50_s = || flap(Story::of(DEFAULT)).at(50).change(&[N3], |node| node.reason = None).settle();
+    assert!(recovers_in_time(after_one_of_50_s(), 100, 100));
+    assert!(!recovers_in_time(after_one_of_50_s(), 100, 200));
+    assert!(!recovers_in_time(after_one_of_50_s(), 700, 100));
+    assert!(!recovers_in_time(Story::of(DEFAULT), 100, 100));
 }
 
 #[test]
