@@ -96,11 +96,19 @@ pub(crate) enum Removal {
     Recurring(Duration),
 }
 
+/// When a testimony has arrived.
+#[derive(Copy, Clone, Debug)]
+struct Arrival {
+    at: Instant,
+    /// The node's incarnation then, with which it had refuted that removal.
+    incarnation: Incarnation,
+}
+
 /// The removals of this process.
 #[derive(Debug, Default)]
 pub(crate) struct Removals {
     /// When each member has testified to a removal that has not been counted.
-    testimonies: BTreeMap<NodeId, Instant>,
+    testimonies: BTreeMap<NodeId, Arrival>,
     /// The most members since the first of them. Those of a minority must not count once the node loses sight of the others.
     members: usize,
     /// When the last one was counted, and the node's incarnation then.
@@ -114,10 +122,12 @@ impl Removals {
     pub(crate) fn handle_testimony(&mut self, now: Instant, own: Incarnation, from: NodeId, testimony: Testimony) {
         let is_counted = self.last.is_some_and(|(_, incarnation)| testimony.removed < incarnation);
         if testimony.removed.boot == own.boot && !is_counted {
+            // The witnesses of an earlier removal do not add to those of this one.
+            self.testimonies.retain(|_, arrival| testimony.removed < arrival.incarnation);
             if self.testimonies.is_empty() {
                 self.members = 0;
             }
-            self.testimonies.insert(from, now);
+            self.testimonies.insert(from, Arrival { at: now, incarnation: own });
         }
     }
 
@@ -145,7 +155,7 @@ impl Removals {
 
     /// Only members that are present again count. Before that, the node cannot tell whether the cluster needs it.
     fn count(&mut self, now: Instant, node: &Situation, is_present: impl Fn(NodeId) -> bool) -> Option<Removal> {
-        self.testimonies.retain(|_, at| now.since(*at) < TESTIMONY_LASTS);
+        self.testimonies.retain(|_, arrival| now.since(arrival.at) < TESTIMONY_LASTS);
         self.members = self.members.max(node.members);
         if 2 * self.testimonies.keys().filter(|witness| is_present(**witness)).count() <= self.members {
             return None;
@@ -165,6 +175,8 @@ impl Removals {
 
 #[cfg(test)]
 mod tests {
+    use std::ops::Range;
+
     use super::*;
 
     const SUSPICION: Duration = Duration::from_secs(2);
@@ -174,8 +186,8 @@ mod tests {
         Instant::from_millis(1_000 * u64::from(second))
     }
 
-    /// So many of five members testify to a removal. The second of the test also numbers the incarnations.
-    fn testify(removals: &mut Removals, second: u32, witnesses: u128) -> Vec<Removal> {
+    /// These of five members testify to a removal. The second of the test also numbers the incarnations.
+    fn testify(removals: &mut Removals, second: u32, witnesses: Range<u128>) -> Vec<Removal> {
         let node = Situation {
             incarnation: Incarnation::new(1, second + 1),
             members: 5,
@@ -183,7 +195,7 @@ mod tests {
             has_served_alone: false,
         };
         let testimony = Testimony { removed: Incarnation::new(1, second) };
-        let witnesses = (0..witnesses).map(NodeId::from_u128);
+        let witnesses = witnesses.map(NodeId::from_u128);
         let mut counted = Vec::new();
         for from in witnesses {
             removals.handle_testimony(at(second), node.incarnation, from, testimony);
@@ -196,24 +208,32 @@ mod tests {
     #[test]
     fn a_removal_counts_once_and_only_if_most_members_testify() {
         let mut removals = Removals::default();
-        assert_eq!(testify(&mut removals, 0, 2), []);
-        assert_eq!(testify(&mut removals, 20, 4), [Removal::Isolated]);
-        assert_eq!(testify(&mut removals, 20, 4), []);
+        assert_eq!(testify(&mut removals, 0, 0..2), []);
+        assert_eq!(testify(&mut removals, 20, 0..4), [Removal::Isolated]);
+        assert_eq!(testify(&mut removals, 20, 0..4), []);
     }
 
     #[test]
     fn testimonies_of_a_minority_do_not_count_when_the_view_shrinks() {
         let mut removals = Removals::default();
-        assert_eq!(testify(&mut removals, 0, 2), []);
+        assert_eq!(testify(&mut removals, 0, 0..2), []);
         let incarnation = Incarnation::new(1, 1);
         let cut_off = Situation { incarnation, members: 3, suspicion: SUSPICION, has_served_alone: false };
         assert_eq!(removals.poll(at(5), &cut_off, |_| true), None);
     }
 
     #[test]
+    fn the_minorities_of_two_partitions_do_not_add_up() {
+        let mut removals = Removals::default();
+        assert_eq!(testify(&mut removals, 0, 0..2), []);
+        assert_eq!(testify(&mut removals, 5, 2..4), []);
+        assert_eq!(testify(&mut removals, 5, 0..1), [Removal::Isolated]);
+    }
+
+    #[test]
     fn a_removal_that_recurs_within_a_minute_asks_for_more_than_the_interval() {
         let mut removals = Removals::default();
-        let counted = [0, 8, 32, 82, 200].map(|second| testify(&mut removals, second, 3)[0]);
+        let counted = [0, 8, 32, 82, 200].map(|second| testify(&mut removals, second, 0..3)[0]);
         let recurring = |seconds| Removal::Recurring(Duration::from_secs(seconds));
         assert_eq!(counted, [Removal::Isolated, recurring(16), recurring(30), recurring(52), Removal::Isolated]);
     }
