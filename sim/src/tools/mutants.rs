@@ -33,6 +33,9 @@ const HARMLESS: &str = "harmless";
 const HARMLESS_SEEDS_MAX: u64 = 5;
 /// The simulator without any patch, in the scratch directory.
 const CONTROL: &str = "control";
+/// What Cargo prints after a single test.
+const PASSED: &str = "1 passed; 0 failed";
+const FAILED: &str = "0 passed; 1 failed";
 
 /// Why a mutant could not be tried.
 #[derive(Debug, thiserror::Error)]
@@ -238,9 +241,11 @@ pub fn run(trial: &Trial, mutants: &[Mutant], json: bool) -> Result<ExitCode, Mu
     if control.exists() {
         std::fs::remove_file(&control).map_err(failed(&control))?;
     }
+    // Between two mutants, each of these tests would need a build of its own.
+    let preconditions = Vec::from_iter(mutants.iter().map(|mutant| check_preconditions(trial, mutant, &scratch)));
     let mut table = Table::default();
-    for mutant in mutants {
-        let row = match attempt(trial, mutant, &scratch) {
+    for (mutant, preconditions) in mutants.iter().zip(preconditions) {
+        let row = match preconditions.and_then(|()| attempt(trial, mutant, &scratch)) {
             Ok(row) => row,
             Err(problem) => {
                 eprintln!("swimring-sim: {problem}");
@@ -280,6 +285,14 @@ pub fn run(trial: &Trial, mutants: &[Mutant], json: bool) -> Result<ExitCode, Mu
         (true, false) => ExitCode::from(1),
         (true, true) => ExitCode::SUCCESS,
     })
+}
+
+/// The patch has to apply, and the test that it names has to pass without it.
+fn check_preconditions(trial: &Trial, mutant: &Mutant, scratch: &Path) -> Result<(), MutantsError> {
+    mutant.changes(&trial.sources)?;
+    let Some(Detector::Test(test)) = &mutant.detector else { return Ok(()) };
+    let printed = run_test(mutant, scratch, test)?;
+    if printed.contains(PASSED) { Ok(()) } else { Err(MutantsError::Test(mutant.name.clone(), printed)) }
 }
 
 fn attempt(trial: &Trial, mutant: &Mutant, scratch: &Path) -> Result<Option<Row>, MutantsError> {
@@ -357,29 +370,25 @@ fn build_control(mutant: &Mutant, scratch: &Path) -> Result<PathBuf, MutantsErro
     Ok(control)
 }
 
-/// Runs the test that the patch names, first without the patch.
+/// Runs the test that the patch names, with the patch.
 fn test(mutant: &Mutant, changes: &[Change], scratch: &Path, test: &Test) -> Result<Option<Row>, MutantsError> {
-    const PASSED: &str = "1 passed; 0 failed";
-    const FAILED: &str = "0 passed; 1 failed";
-    let Test { package, target, name } = test;
-    let (package, features) = package.split_once('/').unwrap_or((package, ""));
-    let program = ["--package", package, "--features", features, target];
-    let run = || {
-        build(mutant, scratch, "test", &[&program[..], &["--no-run"]].concat())?;
-        let output = cargo(scratch, "test", &[&program[..], &[name, "--", "--exact"]].concat())?;
-        Ok(String::from_utf8_lossy(&output.stdout).into_owned())
-    };
-    let of_control = run()?;
-    if !of_control.contains(PASSED) {
-        return Err(MutantsError::Test(mutant.name.clone(), of_control));
-    }
-    match while_patched(changes, scratch, run)? {
+    match while_patched(changes, scratch, || run_test(mutant, scratch, test))? {
         printed if printed.contains(FAILED) => {
             Ok(Some(Row { mutant: mutant.name.clone(), oracle: BY_TEST.into(), seeds: 1 }))
         }
         printed if printed.contains(PASSED) => Ok(None),
         printed => Err(MutantsError::Test(mutant.name.clone(), printed)),
     }
+}
+
+/// Returns what the test has printed.
+fn run_test(mutant: &Mutant, scratch: &Path, test: &Test) -> Result<String, MutantsError> {
+    let Test { package, target, name } = test;
+    let (package, features) = package.split_once('/').unwrap_or((package, ""));
+    let program = ["--package", package, "--features", features, target];
+    build(mutant, scratch, "test", &[&program[..], &["--no-run"]].concat())?;
+    let output = cargo(scratch, "test", &[&program[..], &[name, "--", "--exact"]].concat())?;
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
 /// Copies only files that differ, so that Cargo rebuilds only these.
