@@ -439,7 +439,7 @@ impl Control {
                 self.probation.note_trouble(now);
             }
             if let Event::Reaped { id, .. } = event {
-                self.witness.take_testimony(id);
+                self.witness.forget(id);
             }
             if matches!(event, Event::JoinRetrying { .. }) {
                 self.peers.try_seeds_anew();
@@ -484,7 +484,7 @@ impl Control {
             self.witness_removal(now, id);
         }
         if state.is_present() {
-            self.testify(id);
+            self.testify(now, id);
             self.plan_dial(now, peer);
         } else if was_present {
             self.to_dial.cancel(peer);
@@ -579,7 +579,7 @@ impl Control {
             PeersEvent::Up { peer, conn, dialled } => {
                 self.to_dial.cancel(*peer);
                 self.membership.handle_connected(now, *peer);
-                self.testify(peer.id);
+                self.testify(now, peer.id);
                 if let Some(Target::Seed(address)) = dialled {
                     self.membership.note_seed(*address, peer.id);
                 }
@@ -590,7 +590,10 @@ impl Control {
                     }
                 }
             }
-            PeersEvent::Down { peer } => self.to_dial.set_earlier(*peer, now),
+            PeersEvent::Down { peer } => {
+                self.witness.note_disconnection(now, peer.id);
+                self.to_dial.set_earlier(*peer, now);
+            }
             PeersEvent::Failed { target, .. } => {
                 self.waiting.remove(target);
             }

@@ -74,10 +74,10 @@ impl Control {
     }
 
     /// Tells a member of its removal, if it is back and connected.
-    pub(super) fn testify(&mut self, to: NodeId) {
+    pub(super) fn testify(&mut self, now: Instant, to: NodeId) {
         let Some(member) = self.membership.roster().present(to) else { return };
         if let Some(conn) = self.peers.connection(member.record.peer())
-            && let Some(testimony) = self.witness.take_testimony(to)
+            && let Some(testimony) = self.witness.take_testimony(now, to)
         {
             self.ready.push_back((conn, Delivery::Stream, testimony.encode()));
         }

@@ -16,6 +16,8 @@ use crate::envelope;
 const TESTIMONY: u8 = 71;
 /// The testimonies about one removal arrive within this time.
 const TESTIMONY_LASTS: Duration = Duration::from_secs(10);
+/// A connection that ends so soon after a testimony may have lost it.
+const IN_FLIGHT_FOR: Duration = Duration::from_secs(1);
 /// After a silence of all members, a node does not testify to the removals of so many shortest suspicions.
 const DOUBTS_FOR_SUSPICIONS: u32 = 5;
 /// Removals that are more shortest suspicions apart cost clients too little to act on: a minute with `lan`.
@@ -40,6 +42,13 @@ impl Testimony {
     }
 }
 
+/// A testimony, and when this node has sent it.
+#[derive(Debug)]
+struct Owed {
+    testimony: Testimony,
+    sent_at: Option<Instant>,
+}
+
 /// What this node can say of the members that it has removed.
 #[derive(Debug, Default)]
 pub(crate) struct Witness {
@@ -47,8 +56,8 @@ pub(crate) struct Witness {
     heard_at: Option<Instant>,
     /// Until then, this node's removals may follow from a silence of all members.
     doubts_until: Instant,
-    /// For members that are still listed, and have not been told.
-    owed: BTreeMap<NodeId, Testimony>,
+    /// For members that are still listed.
+    owed: BTreeMap<NodeId, Owed>,
 }
 
 impl Witness {
@@ -67,13 +76,26 @@ impl Witness {
 
     pub(crate) fn note_removal(&mut self, now: Instant, suspicion: Duration, member: NodeId, removed: Incarnation) {
         if now >= self.doubts_until && !self.is_cut_off(now, suspicion) {
-            self.owed.insert(member, Testimony { removed });
+            self.owed.insert(member, Owed { testimony: Testimony { removed }, sent_at: None });
         }
     }
 
     /// What a member has to be told, once.
-    pub(crate) fn take_testimony(&mut self, member: NodeId) -> Option<Testimony> {
-        self.owed.remove(&member)
+    pub(crate) fn take_testimony(&mut self, now: Instant, member: NodeId) -> Option<Testimony> {
+        let owed = self.owed.get_mut(&member).filter(|owed| owed.sent_at.is_none())?;
+        owed.sent_at = Some(now);
+        Some(owed.testimony)
+    }
+
+    /// The member's last connection has ended. A testimony that was still on its way is owed again.
+    pub(crate) fn note_disconnection(&mut self, now: Instant, member: NodeId) {
+        if let Some(owed) = self.owed.get_mut(&member) {
+            owed.sent_at.take_if(|sent_at| now.since(*sent_at) < IN_FLIGHT_FOR);
+        }
+    }
+
+    pub(crate) fn forget(&mut self, member: NodeId) {
+        self.owed.remove(&member);
     }
 }
 
@@ -246,11 +268,23 @@ mod tests {
                 witness.note_heard(at(*second), SUSPICION);
             }
             witness.note_removal(at(6), SUSPICION, MEMBER, Incarnation::new(1, 0));
-            witness.take_testimony(MEMBER).is_some()
+            witness.take_testimony(at(7), MEMBER).is_some()
         };
         assert!(testifies_after(&[1, 2, 3, 4, 5]));
         assert!(!testifies_after(&[1, 2]), "the network is still down");
         assert!(!testifies_after(&[1, 5, 6]), "the network has only just returned");
+    }
+
+    #[test]
+    fn a_testimony_is_repeated_only_if_its_connection_ends_at_once() {
+        let mut witness = Witness::default();
+        witness.note_removal(at(0), SUSPICION, MEMBER, Incarnation::new(1, 0));
+        assert!(witness.take_testimony(at(5), MEMBER).is_some());
+        assert!(witness.take_testimony(at(5), MEMBER).is_none());
+        witness.note_disconnection(at(5), MEMBER);
+        assert!(witness.take_testimony(at(6), MEMBER).is_some());
+        witness.note_disconnection(at(8), MEMBER);
+        assert!(witness.take_testimony(at(9), MEMBER).is_none());
     }
 
     #[test]
