@@ -35,17 +35,19 @@ pub fn check_decoders(input: &[u8]) {
     check_outbox(Notes { timers: vec![timer], ..Notes::default() });
 }
 
-/// A vacancy has its own encoder, which appends nothing else but conflicts.
+/// The answer to copies has its own encoder, which appends only conflicts, the vacancy and the continued copies.
 fn check_response(response: Response<'_>, mut appended: Appended) {
     let vacancy = std::mem::take(&mut appended.vacancy);
+    let continued = std::mem::take(&mut appended.continued);
     appended.unreplicated = 0;
     let both = (response, appended);
     assert_eq!(decode_with_appended(&encode(&both)).as_ref(), Ok(&both));
 
     let (response, Appended { conflicts, .. }) = both;
     let mut bytes = encode(&response);
-    Appended::encode_for_copies(conflicts.clone(), vacancy, &mut bytes);
-    assert_eq!(decode_with_appended(&bytes), Ok((response, Appended { conflicts, vacancy, ..Appended::default() })));
+    Appended::encode_for_copies(conflicts.clone(), vacancy, &continued, &mut bytes);
+    let appended = Appended { conflicts, vacancy, continued, ..Appended::default() };
+    assert_eq!(decode_with_appended(&bytes), Ok((response, appended)));
 }
 
 fn check_outbox(mut notes: Notes<'_>) {

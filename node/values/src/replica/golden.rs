@@ -90,6 +90,16 @@ fn the_fields_of_0_1_4_follow_those_of_0_1_3() {
     assert_eq!(encode(&appended), [0, 0, 0, 0, 0, 0, 0, 1, 0, 10, 0, 0, 1, 7, 1, 9]);
 }
 
+#[test]
+fn the_continued_copies_follow_the_fields_of_0_1_6() {
+    let response = Response::Copied { time: 5, refused: Vec::new(), outdated: vec![2, 3] };
+    let mut bytes = encode(&response);
+    Appended::encode_for_copies(Vec::new(), Default::default(), &[3], &mut bytes);
+    assert_eq!(bytes, [2, 5, 0, 2, 2, 3, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 3]);
+    let appended = Appended { continued: vec![3], ..Appended::default() };
+    assert_eq!(decode_with_appended(&bytes), Ok((response, appended)));
+}
+
 pub(super) const LINEAGE: &[u8] = &[2, 0, 1, 3, 4, 1, 5, 6, 1, 7, 1, b'a', 1, 8, 1, 9, 10, 1, 11, 12, 13, 1, 14, 15];
 
 pub(super) fn lineage() -> Lineage {

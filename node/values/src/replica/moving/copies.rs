@@ -12,6 +12,7 @@ use swimring_ring::KeyHash;
 use super::conflicts::{Replaced, Source};
 use super::lookup_table::LookupTable;
 use super::message::{Appended, Items, RequestOptions, Response};
+use super::outdated::continues;
 use super::peer::{Kind, Peer};
 use super::requests::{RETRY_AFTER, Sent};
 use super::siblings::{Cause, siblings_of};
@@ -56,6 +57,14 @@ pub(super) struct Copies<'a> {
     pub(super) contents: Vec<KeyValue>,
     pub(super) bases: &'a [(u32, Base)],
     pub(super) options: RequestOptions,
+}
+
+/// The copies that their receiver has not simply kept, by their positions in the request, in rising order.
+pub(super) struct Exceptions<'a> {
+    pub(super) refused: &'a [u32],
+    pub(super) outdated: &'a [u32],
+    /// See [`Appended::continued`].
+    pub(super) continued: &'a [u32],
 }
 
 /// One item of [`Copies`].
@@ -558,6 +567,7 @@ impl<W> Moving<W> {
         let has_admitted = !options.may_refuse && self.peers.of_process(from).is_some_and(|peer| peer.shares_room);
         let mut refused = Vec::new();
         let mut outdated = Vec::new();
+        let mut continued = Vec::new();
         let mut conflicts = Vec::new();
         let mut lacks_room = false;
         stored.entries.prefetch(items.iter().map(|item| (KeyHash(item.place), item.key.0)));
@@ -627,6 +637,10 @@ impl<W> Moving<W> {
                     let sent = VersionRef { group: stored.group(key_hash), key, version: item.version };
                     self.set_follows(stored, &sent, peer, false);
                     outdated.push(number);
+                    let later = stored.entries.find(key_hash, item.key.0);
+                    if is_mine && later.is_some_and(|later| continues(item.version, later.version())) {
+                        continued.push(number);
+                    }
                 }
                 Ok(Merged::Older) => {
                     // The sender tries again until those copies exist.
@@ -643,13 +657,14 @@ impl<W> Moving<W> {
         }
         refused.sort_unstable();
         outdated.sort_unstable();
+        continued.sort_unstable();
         let mut response = encode(&Response::Copied { time: stored.time(now), refused, outdated });
         let vacancy = match lacks_room {
             true if stored.makes_room() => Vacancy::Scarce,
             true => Vacancy::Exhausted,
             false => Vacancy::of(&stored.entries),
         };
-        Appended::encode_for_copies(conflicts, vacancy, &mut response);
+        Appended::encode_for_copies(conflicts, vacancy, &continued, &mut response);
         response
     }
 
@@ -686,8 +701,7 @@ impl<W> Moving<W> {
         now: Instant,
         stored: &mut Stored<W>,
         sent: &Sent,
-        refused: &[u32],
-        outdated: &[u32],
+        Exceptions { refused, outdated, continued }: Exceptions<'_>,
     ) {
         if sent.kind == Kind::Repair && refused.is_empty() {
             let held =
@@ -710,7 +724,9 @@ impl<W> Moving<W> {
                 stored.access(key_hash) == Access::Elsewhere && self.owner(key_hash) == Some(sent.to)
             }) {
                 if outdated.binary_search(&number).is_ok() {
-                    self.note_superseded(now, stored, entry.group, entry.key, None);
+                    if continued.binary_search(&number).is_err() {
+                        self.note_superseded(now, stored, entry.group, entry.key, None);
+                    }
                     self.note_replicated(*entry);
                     unneeded.push((*entry, Cause::Outdated));
                 }

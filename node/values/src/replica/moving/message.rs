@@ -243,23 +243,37 @@ pub(crate) struct Appended {
     /// [`Appended::encode_for_offers`] writes it.
     #[serde(skip)]
     pub(crate) unreplicated: u64,
+    /// Since 0.1.7: the positions of those outdated copies on which the owner's later version builds, so that their
+    /// writes are not lost. Only [`Appended::encode_for_copies`] writes it.
+    #[serde(skip)]
+    pub(crate) continued: Vec<u32>,
 }
 
 impl Appended {
     /// Appends to a [`Response::Copied`] what its receiver cannot assume.
-    pub(crate) fn encode_for_copies(conflicts: Vec<Replaced>, vacancy: Vacancy, response: &mut Vec<u8>) {
-        if !conflicts.is_empty() || vacancy != Vacancy::Ample {
+    pub(crate) fn encode_for_copies(
+        conflicts: Vec<Replaced>,
+        vacancy: Vacancy,
+        continued: &[u32],
+        response: &mut Vec<u8>,
+    ) {
+        let needs_vacancy = vacancy != Vacancy::Ample || !continued.is_empty();
+        if !conflicts.is_empty() || needs_vacancy {
             codec::encode(&Self { conflicts, ..Self::default() }, response);
         }
-        if vacancy != Vacancy::Ample {
+        if needs_vacancy {
             codec::encode(&(Separation::default(), vacancy), response);
+        }
+        if !continued.is_empty() {
+            let unreplicated = 0_u64;
+            codec::encode(&(unreplicated, continued), response);
         }
     }
 
     /// The same for a [`Response::Offered`].
     pub(crate) fn encode_for_offers(unreplicated: u64, response: &mut Vec<u8>) {
         if unreplicated > 0 {
-            Self::encode_for_copies(Vec::new(), Vacancy::Exhausted, response);
+            Self::encode_for_copies(Vec::new(), Vacancy::Exhausted, &[], response);
             codec::encode(&unreplicated, response);
         }
     }
@@ -289,7 +303,8 @@ pub(crate) fn decode_with_appended(bytes: &[u8]) -> Result<(Response<'_>, Append
     let (is_established, rest) = codec::decode_long_prefix(rest).unwrap_or_default();
     let (separation, rest) = codec::decode_long_prefix(rest).unwrap_or_default();
     let (vacancy, rest) = codec::decode_long_prefix(rest).unwrap_or_default();
-    let (unreplicated, _) = codec::decode_long_prefix(rest).unwrap_or_default();
+    let (unreplicated, rest) = codec::decode_long_prefix(rest).unwrap_or_default();
+    let (continued, _) = codec::decode_long_prefix(rest).unwrap_or_default();
     let appended = Appended {
         missing,
         history,
@@ -300,6 +315,7 @@ pub(crate) fn decode_with_appended(bytes: &[u8]) -> Result<(Response<'_>, Append
         separation,
         vacancy,
         unreplicated,
+        continued,
     };
     Ok((response, appended))
 }

@@ -17,6 +17,11 @@ use crate::replica::stored::versions::is_guess;
 /// A version at most so far above such a write is that of another one, which builds on it.
 const SUCCESSORS_MAX: u64 = 100_000;
 
+/// Whether `later` is the version of a write that builds on the version `earlier`, or is that version itself.
+pub(super) fn continues(earlier: u64, later: u64) -> bool {
+    later.checked_sub(earlier).is_some_and(|distance| distance < SUCCESSORS_MAX)
+}
+
 /// The version of each such write of this store, by the number of its key, until all gaps close.
 #[derive(Debug, Default)]
 pub(super) struct OutdatedBases(BTreeMap<u64, u64>);
@@ -58,7 +63,7 @@ impl<W> Moving<W> {
         winner: Option<u64>,
     ) {
         let Some(written) = self.outdated.0.get(&key).copied() else { return };
-        let is_successor = |version| (written..written + SUCCESSORS_MAX).contains(&version);
+        let is_successor = |version| continues(written, version);
         let held = stored.entries.get_by_number(group.into(), key).filter(|held| is_successor(held.version()));
         if let Some(held) = held
             && !winner.is_some_and(is_successor)

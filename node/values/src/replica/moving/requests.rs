@@ -9,7 +9,7 @@ use swimring_membership::{Backoff, Instance, Instant, NodeId};
 use super::claims::{AskedGroup, Seniority};
 use super::comparing::ComparedEntries;
 use super::conflicts::Source;
-use super::copies::Copies;
+use super::copies::{Copies, Exceptions};
 use super::delays::deduct_delay;
 use super::message::{self, Appended, Request, RequestOptions, Response};
 use super::peer::Kind;
@@ -362,7 +362,9 @@ impl<W> Moving<W> {
                 self.note_reported_conflicts(now, stored, &sent, &appended.conflicts);
                 self.note_vacancy(now, stored.time(now), &sent, appended.vacancy);
                 if counts {
-                    self.note_copied(now, stored, &sent, &refused, &outdated);
+                    let exceptions =
+                        Exceptions { refused: &refused, outdated: &outdated, continued: &appended.continued };
+                    self.note_copied(now, stored, &sent, exceptions);
                     if appended.vacancy == Vacancy::Exhausted {
                         self.note_unfitting(now, stored, &sent, &refused);
                     }
