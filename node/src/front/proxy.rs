@@ -17,9 +17,10 @@ use super::application::Unavailable;
 use super::connections::{ConnectionKind, Lease};
 use super::guarded::ConnectionState;
 use super::headers::{self, Client};
+use super::instances::Instances;
 use super::logins::{Logins, continues_login};
 use super::response_body::ResponseBody;
-use super::routing::Affinity;
+use super::routing::{Affinity, Route};
 use super::visit::Visit;
 use crate::proxying::bodies::{Upload, UploadStatus};
 use crate::proxying::endings::{Content, Ending};
@@ -252,6 +253,7 @@ impl Search<'_> {
                     instances.is_healthy(route.to) || self.logins.is_some() && instances.keeps_logins(route.to);
                 let kind = if self.kind == ConnectionKind::Any && !may_reuse { ConnectionKind::New } else { self.kind };
                 let why = match instance.lease(&shared.node, kind, route.is_bound, self.logins).await {
+                    Ok(_) if self.has_key_moved(shared, &instances, route) => continue,
                     Ok(lease) => return Ok(lease),
                     Err(why) => why,
                 };
@@ -272,6 +274,17 @@ impl Search<'_> {
             let pause = if self.kind == ConnectionKind::Lasting { LASTING_RETRY_AFTER } else { RETRY_AFTER };
             Box::pin(sleep(pause)).await;
         }
+    }
+
+    /// Whether the key has left the instance that was chosen among `before`. Connecting can take long, and can even
+    /// end at a later process of that member.
+    fn has_key_moved(&self, shared: &Shared, before: &Arc<Instances>, chosen: Route) -> bool {
+        if !matches!(self.affinity, Affinity::Key(_)) {
+            return false;
+        }
+        let present = shared.instances();
+        let is_outdated = !Arc::ptr_eq(&present, before);
+        is_outdated && present.choose(self.affinity, &self.tried).is_none_or(|(route, _)| route != chosen)
     }
 }
 
