@@ -56,7 +56,7 @@ struct Contact {
 pub(super) struct Observation<'a> {
     pub(super) before: Option<&'a ClusterView>,
     pub(super) view: &'a ClusterView,
-    /// The HLC time.
+    /// The HLC time. It is 0 until this store, or one that it has heard, has begun to serve.
     pub(super) time: u64,
     pub(super) has_values: bool,
     /// For how long the oldest copy of a recent change has waited for its answer.
@@ -141,8 +141,9 @@ impl Outages {
     /// Adds the new processes, and notes which were on another side of a partition.
     fn note_arrivals(&mut self, &Observation { before, view, time, .. }: &Observation<'_>) {
         let obeys_majority = view.majority.is_some();
-        // An ejected node has acknowledged nothing that the others lack.
-        let was_declared_dead = view.retaken && !view.is_ejected && !before.is_some_and(|before| before.is_ejected);
+        // An ejected node has acknowledged nothing that the others lack, and neither has a store without a time.
+        let was_ejected = view.is_ejected || before.is_some_and(|before| before.is_ejected);
+        let was_declared_dead = view.retaken && !was_ejected && time > 0;
         let has_stopped = obeys_majority && before.is_none_or(|before| before.owned.is_empty());
         for (node, other) in &view.others {
             // A member of an older cluster has always been apart.
