@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::circumstances::{Circumstances, Phase};
 use crate::incident::anomalies::SNAPSHOT_DELAY;
-use crate::incident::history::{NodeState, Nodes, Operation, Period, Process, overlap};
+use crate::incident::history::{NodeState, Nodes, Operation, Period, Process, Snapshot, overlap};
 use crate::incident::script::ProcessAction;
 
 /// How long a single fault may affect keys. Both include the time until an idle cluster probes the node.
@@ -100,12 +100,15 @@ impl Change {
         overlap(&self.period, &operation.time) && (self.reach == Reach::All || self.is_in_the_way(run, operation))
     }
 
-    /// Whether the caller or a holder of the key has had a fault, or a link between two of them.
+    /// Whether the caller, the owner that it calls or a holder of the key has had a fault, or a link between two of them.
     fn is_in_the_way(&self, run: &Circumstances<'_>, operation: &Operation) -> bool {
         let Some(key) = run.only_key(operation) else { return true };
         let since_before = self.period.start.saturating_sub(SNAPSHOT_DELAY)..self.period.end;
         let holders = run.holders_in(&since_before, key).into_iter().flatten().copied();
-        let needed: Nodes = holders.chain([operation.node]).collect();
+        // Calls go to the owner in the caller's view, and wait there until an epoch lists it.
+        let owner_at = |now: &Snapshot| run.holders(&now.nodes[operation.node], key).first().copied();
+        let owners = run.around(&operation.time).iter().filter_map(owner_at);
+        let needed: Nodes = holders.chain(owners).chain([operation.node]).collect();
         let is_faulty = |phase: &Phase, node: usize| {
             let (process, links) = &phase.nodes[node];
             *process != Process::Running || !links.without_gossip.is_disjoint(&needed)

@@ -14,6 +14,13 @@ fn a_single_crash_excuses_only_its_own_keys_and_only_for_five_seconds() {
 }
 
 #[test]
+fn the_crash_of_an_owner_excuses_its_keys_although_no_epoch_lists_it_yet() {
+    let crashed = |node| Story::of("nodes 5").with_epoch_of(&[N3, N4]).at(10).crash(&[node]);
+    crashed(N1).at(11).fail(N3, Outcome::Unknown).assert_allowed_by(Rule::Detection);
+    crashed(N2).at(11).fail(N3, Outcome::Unknown).assert_violates(Property::Serves);
+}
+
+#[test]
 fn a_single_partition_excuses_only_the_operations_that_cross_it_and_only_for_five_seconds() {
     let cut = |node| Story::of("nodes 4").at(10).cut(&[node, N4]);
     cut(N1).at(14).fail(N2, Outcome::Unknown).assert_allowed_by(Rule::Detection);

@@ -167,6 +167,16 @@ impl Story {
         self.observe(false)
     }
 
+    /// The epoch of all nodes gives the key to these holders, whatever their views say.
+    pub(super) fn with_epoch_of(mut self, holders: &[usize]) -> Self {
+        let ring = self.history.rings.len();
+        self.history.rings.push(vec![holders.to_vec(); self.history.keys.len()]);
+        for node in &mut self.cluster.nodes {
+            node.ring_of_epoch = Some(ring);
+        }
+        self.observe(false)
+    }
+
     /// A cut after which both sides serve.
     pub(super) fn partition(self, one: &[usize], other: &[usize]) -> Self {
         self.cut(one).serve_alone(one).serve_alone(other)
