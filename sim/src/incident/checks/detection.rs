@@ -95,6 +95,15 @@ fn has_refusing_host(run: &Circumstances<'_>, at: Duration, node: usize) -> bool
     times.any(|killed| killed.abs_diff(at) <= SNAPSHOT_DELAY) && steps("reject").next().is_none()
 }
 
+/// While the ring has too few nodes for the replicas of a key, the members that are still joining keep the missing ones.
+fn joining_holders(run: &Circumstances<'_>, caller: &NodeState, key: usize) -> Nodes {
+    let on_ring = run.holders(caller, key);
+    if on_ring.len() > run.settings.copies.into() {
+        return Nodes::new();
+    }
+    caller.present.iter().copied().filter(|member| !on_ring.contains(member)).collect()
+}
+
 impl Change {
     pub(super) fn affects(&self, run: &Circumstances<'_>, operation: &Operation) -> bool {
         overlap(&self.period, &operation.time) && (self.reach == Reach::All || self.is_in_the_way(run, operation))
@@ -108,7 +117,9 @@ impl Change {
         // Calls go to the owner in the caller's view, and wait there until an epoch lists it.
         let owner_at = |now: &Snapshot| run.holders(&now.nodes[operation.node], key).first().copied();
         let owners = run.around(&operation.time).iter().filter_map(owner_at);
-        let needed: Nodes = holders.chain(owners).chain([operation.node]).collect();
+        let callers = run.around(&operation.time).iter().map(|now| &now.nodes[operation.node]);
+        let joining_holders = callers.flat_map(|caller| joining_holders(run, caller, key));
+        let needed: Nodes = holders.chain(owners).chain(joining_holders).chain([operation.node]).collect();
         let is_faulty = |phase: &Phase, node: usize| {
             let (process, links) = &phase.nodes[node];
             *process != Process::Running || !links.without_gossip.is_disjoint(&needed)

@@ -21,6 +21,13 @@ fn the_crash_of_an_owner_excuses_its_keys_although_no_epoch_lists_it_yet() {
 }
 
 #[test]
+fn the_crash_of_a_member_outside_the_ring_excuses_only_keys_whose_replicas_do_not_fit_on_the_ring() {
+    let crashed = |copies| Story::of(&format!("nodes 3\noptions --copies {copies}")).at(10).crash(&[N3]);
+    crashed(2).at(11).fail(N1, Outcome::Unknown).assert_allowed_by(Rule::Detection);
+    crashed(1).at(11).fail(N1, Outcome::Unknown).assert_violates(Property::Serves);
+}
+
+#[test]
 fn a_single_partition_excuses_only_the_operations_that_cross_it_and_only_for_five_seconds() {
     let cut = |node| Story::of("nodes 4").at(10).cut(&[node, N4]);
     cut(N1).at(14).fail(N2, Outcome::Unknown).assert_allowed_by(Rule::Detection);
