@@ -175,6 +175,7 @@ impl Support {
 
     /// A member that was present is down.
     pub(crate) fn note_removal(&mut self, now: Instant, node: NodeId) {
+        self.promises.note_removal(node);
         if self.regime.needs_support() {
             self.leaseholders.insert(node, Leaseholder { removed_at: now, scope: LeaseScope::KeysAndTasks });
         }

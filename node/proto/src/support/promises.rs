@@ -19,7 +19,7 @@ pub(super) struct Promise {
     pub(super) boot: u32,
     pub(super) keys_until: Instant,
     pub(super) tasks_until: Instant,
-    /// Whether the last poll has asked for [quick](Lengths::quick) leases.
+    /// Whether the last poll has asked for [quick](Lengths::quick) leases, and the member has not been removed since.
     pub(super) is_quick: bool,
 }
 
@@ -92,6 +92,14 @@ impl Promises {
             let promise = self.0.entry(*node).or_default();
             promise.extend(given);
             promise.is_quick = given.is_quick;
+        }
+    }
+
+    /// A lease removes its member only once. After a pause, a node answers the polls that have waited for it, and so renews
+    /// its promise to itself. Each verdict without that node's answer would then seem to end the lease again.
+    pub(super) fn note_removal(&mut self, node: NodeId) {
+        if let Some(promise) = self.0.get_mut(&node) {
+            promise.is_quick = false;
         }
     }
 

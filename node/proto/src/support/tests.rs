@@ -94,6 +94,25 @@ fn after_a_hiccup_no_verdict_removes_a_member_for_ten_minutes() {
 }
 
 #[test]
+fn a_member_that_answers_old_polls_after_a_pause_is_not_removed_again() {
+    let mut cluster = Cluster::of(3);
+    cluster.cut_off(&[2]);
+    cluster.unconfirmed = vec![2];
+    cluster.run(4_500);
+    assert!(cluster.has_removed(0, 2) && cluster.has_removed(1, 2));
+
+    let of_old_poll = named(&cluster, &[0, 1, 2]);
+    cluster.nodes[2].support.promises.give(cluster.now, &of_old_poll);
+    cluster.announce(2, &[0, 1]);
+    // For a moment, each quorum has its answer.
+    cluster.cuts = vec![(0, 1)];
+    cluster.run(150);
+    cluster.cuts.clear();
+    cluster.run(1_500);
+    assert!(!cluster.has_removed(0, 2) && !cluster.has_removed(1, 2));
+}
+
+#[test]
 fn a_member_that_returns_waits_for_the_lease_of_one_that_has_not_heard_of_it() {
     let mut cluster = Cluster::of(3);
     cluster.cut_off(&[0]);

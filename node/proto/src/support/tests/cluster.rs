@@ -1,4 +1,4 @@
-//! Nodes with support and nothing else: no probes, and a majority lease that never ends.
+//! Nodes with support and nothing else: no probes, and a majority lease that ends only if a story says so.
 
 use std::time::Duration;
 
@@ -58,6 +58,8 @@ pub(super) struct Cluster {
     pub(super) nodes: Vec<Node>,
     /// Pairs of nodes between which nothing passes.
     pub(super) cuts: Vec<(usize, usize)>,
+    /// The nodes whose majority leases are not renewed.
+    pub(super) unconfirmed: Vec<usize>,
 }
 
 impl Cluster {
@@ -68,7 +70,7 @@ impl Cluster {
 
     pub(super) fn of_releases(releases: &[Formats]) -> Self {
         let nodes = (0..releases.len() as u16).map(Node::new).collect();
-        let mut cluster = Self { now: Instant::ORIGIN, nodes, cuts: Vec::new() };
+        let mut cluster = Self { now: Instant::ORIGIN, nodes, cuts: Vec::new(), unconfirmed: Vec::new() };
         let all = Vec::from_iter(0..releases.len());
         for (number, formats) in releases.iter().enumerate() {
             cluster.nodes[number].membership.limit_formats(Instant::ORIGIN, *formats);
@@ -140,7 +142,8 @@ impl Cluster {
     }
 
     pub(super) fn serves(&self, number: usize) -> bool {
-        self.now < self.nodes[number].support.for_keys().until
+        let support = &self.nodes[number].support;
+        support.regime.has_lease() && self.now < support.for_keys().until
     }
 
     pub(super) fn runs_tasks(&self, number: usize) -> bool {
@@ -177,8 +180,10 @@ impl Cluster {
     fn step(&mut self) {
         self.now = self.now + STEP;
         let now = self.now;
-        for node in &mut self.nodes {
-            node.majority.pretend_confirmed(now);
+        for (number, node) in self.nodes.iter_mut().enumerate() {
+            if !self.unconfirmed.contains(&number) {
+                node.majority.pretend_confirmed(now);
+            }
             node.with_support(|support, context| support.handle_timeout(now, context));
             node.follow(now);
         }
