@@ -294,6 +294,15 @@ impl<W> Moving<W> {
         of_peers.chain(self.outages.gaps().silent_seeds.told()).reduce(|common, seeds| &common & &seeds)
     }
 
+    /// Learns that a process has been on another side of a partition since this HLC time, unless a barrier has ended that
+    /// partition. This may be the first news of it: a node can refute a suspicion before it hears that it was removed.
+    pub(super) fn hear_apart(&mut self, now: Instant, process: Instance, since: u64) {
+        self.raise_barrier(now, since);
+        if !self.barrier.is_passed() {
+            self.outages.hear_apart(process, since);
+        }
+    }
+
     /// Follows a store that has seen the last change later than this one, or one that this store has missed.
     fn raise_barrier(&mut self, now: Instant, since: u64) {
         if since <= self.barrier.since {

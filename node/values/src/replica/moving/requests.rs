@@ -434,8 +434,8 @@ impl<W> Moving<W> {
 
     fn answer(&mut self, now: Instant, stored: &mut Stored<W>, from: Instance, received: Received<'_>) -> Vec<u8> {
         let Received { decoded: Some((mut request, options)), contents, .. } = received else { return Vec::new() };
-        if let Some(since) = options.apart_since.filter(|_| !self.barrier.is_passed()) {
-            self.outages.hear_apart(from, since);
+        if let Some(since) = options.apart_since {
+            self.hear_apart(now, from, since);
         }
         if let Request::Copy { time, items } | Request::Edits { time, items, .. } = &mut request {
             self.first_deadlines.note(now, stored, *time, items);

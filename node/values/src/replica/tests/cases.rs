@@ -113,6 +113,35 @@ fn both_sides_of_a_partition_add_to_one_counter() {
 }
 
 #[test]
+fn an_owner_counts_a_lost_write_although_it_has_not_heard_of_its_removal() {
+    let mut cluster = Cluster::new(3, 1, Trouble::Partitions);
+    let serves = |node: &usize| cluster.nodes[*node].store.as_ref().unwrap().access(key_hash(0)) == Access::Served;
+    let owner = (0..3).find(serves).expect("one node serves the key");
+    let others = Vec::from_iter((0..3).filter(|node| *node != owner));
+    cluster.write(owner, 0, false);
+    cluster.exchange();
+
+    cluster.side[owner] = true;
+    for node in &others {
+        cluster.give_up(*node, owner);
+    }
+    cluster.exchange();
+    cluster.write(owner, 0, false);
+    cluster.exchange();
+    for node in &others {
+        cluster.write(*node, 0, false);
+    }
+    cluster.exchange();
+
+    // Its next record refutes a mere suspicion, and supersedes the removal too.
+    cluster.side[owner] = false;
+    cluster.become_(owner, Ready);
+    cluster.settle(true);
+    let stores = cluster.nodes.iter().filter_map(|node| node.store.as_ref());
+    assert_eq!(stores.map(|store| store.lost_writes().count).sum::<u64>(), 1);
+}
+
+#[test]
 fn after_a_crash_in_a_large_cluster_a_store_asks_a_few_others() {
     let all = 200_u64;
     let now = Instant::from_millis(1_000);
