@@ -342,6 +342,7 @@ fn cargo(scratch: &Path, command: &str, arguments: &[&str]) -> Result<Output, Mu
         .env("CARGO_INCREMENTAL", "1")
         .env("RUSTFLAGS", "-Awarnings")
         // With many small units, a mutant changes few of them.
+        .env("CARGO_PROFILE_DEV_CODEGEN_UNITS", "256")
         .env("CARGO_PROFILE_MUTANT_CODEGEN_UNITS", "256")
         .env("CARGO_PROFILE_MUTANT_DEBUG_ASSERTIONS", "false")
         .output()
